@@ -252,8 +252,14 @@ func TestOnlyTheEndIsRetained(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, log, _ := strings.Cut(string(content), "\n")
-	if len(log) > runLimit || !strings.HasPrefix(log, line) || !strings.HasSuffix(log, "last\n") {
-		t.Errorf("got %d bytes that begin with %.30q", len(log), log)
+	if len(log) > runLimit {
+		t.Errorf("got %d bytes, want at most %d", len(log), runLimit)
+	}
+	if !strings.HasPrefix(log, line) {
+		t.Errorf("the log begins with %.30q, want a whole line", log)
+	}
+	if !strings.HasSuffix(log, "last\n") {
+		t.Errorf("the log ends with %q, want the last line", log[max(0, len(log)-30):])
 	}
 }
 
@@ -276,8 +282,11 @@ func TestCrashLoopsDisplaceNothing(t *testing.T) {
 			total += e.charge()
 		}
 		entries := Entries(exits)
-		if total > totalLimit || len(entries) != len(want) || slices.ContainsFunc(entries, func(e Exit) bool { return e.Count != want[e.Pod] }) {
-			t.Fatalf("after %d exits: got %d bytes and %v, want the counts %v", i+1, total, entries, want)
+		switch {
+		case total > totalLimit:
+			t.Fatalf("after %d exits: got %d bytes, want at most %d", i+1, total, totalLimit)
+		case len(entries) != len(want) || slices.ContainsFunc(entries, func(e Exit) bool { return e.Count != want[e.Pod] }):
+			t.Fatalf("after %d exits: got %v, want the counts %v", i+1, entries, want)
 		}
 	}
 	if retained, _ := trim(exits, Exit{Ended: now.Add(maxAge + time.Hour)}, totalLimit); len(retained) > 0 {

@@ -96,8 +96,14 @@ func TestGetNewerThan(t *testing.T) {
 				if waited := errors.Is(err, context.Canceled); waited != test.waits {
 					t.Fatalf("waited = %v, want %v", waited, test.waits)
 				}
-				if !test.waits && (got.Name != test.want || !errors.Is(err, test.err)) {
-					t.Errorf("got %q, %v, want %q, %v", got.Name, err, test.want, test.err)
+				if test.waits {
+					return
+				}
+				if got.Name != test.want {
+					t.Errorf("got the status %q, want %q", got.Name, test.want)
+				}
+				if !errors.Is(err, test.err) {
+					t.Errorf("got the error %v, want %v", err, test.err)
 				}
 			})
 			t.Run("waiting", func(t *testing.T) {
@@ -191,8 +197,13 @@ func TestForgets(t *testing.T) {
 		}
 	}
 	c.UpdateTime(at(2))
-	if len(c.entries) != 0 || len(c.tombstones) != 0 || len(c.waiters) != 0 {
-		t.Errorf("left: %d entries, %d tombstones, %d with waiters", len(c.entries), len(c.tombstones), len(c.waiters))
+	switch {
+	case len(c.entries) != 0:
+		t.Errorf("entries left: got %v, want 0", len(c.entries))
+	case len(c.tombstones) != 0:
+		t.Errorf("tombstones left: got %v, want 0", len(c.tombstones))
+	case len(c.waiters) != 0:
+		t.Errorf("pods with waiters: got %v, want 0", len(c.waiters))
 	}
 }
 

@@ -257,8 +257,13 @@ func TestOneHungPod(t *testing.T) {
 		if len(calls) == 1 && !strings.HasPrefix(calls[0].String(), "inspect pod ns/name-hung (hung): no successful response since ") {
 			t.Errorf("hanging = %v, want the pod's name", calls[0])
 		}
-		if len(calls) != 1 || calls[0].Pod != "hung" || time.Since(calls[0].Since) < 10*time.Minute {
-			t.Errorf("hanging = %v, want the inspection since the beginning", calls)
+		switch {
+		case len(calls) != 1:
+			t.Errorf("got the hanging calls %v, want one", calls)
+		case calls[0].Pod != "hung":
+			t.Errorf("the hanging pod: got %q, want hung", calls[0].Pod)
+		case time.Since(calls[0].Since) < 10*time.Minute:
+			t.Errorf("it has hung for %v, want since the beginning", time.Since(calls[0].Since))
 		}
 	})
 }
