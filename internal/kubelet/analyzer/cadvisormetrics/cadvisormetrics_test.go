@@ -93,13 +93,19 @@ func TestPrometheusReadsIt(t *testing.T) {
 				t.Errorf("%s has labels %v", name, labels)
 			}
 		}
-		if strings.HasSuffix(name, "_total") && name != "container_fs_inodes_total" && f.GetType().String() != "COUNTER" {
-			t.Errorf("%s is a %v", name, f.GetType())
+		isCounter := strings.HasSuffix(name, "_total") && name != "container_fs_inodes_total"
+		if isCounter && f.GetType().String() != "COUNTER" {
+			t.Errorf("%s is a %v, want a counter", name, f.GetType())
 		}
 	}
 	app := got["container_cpu_usage_seconds_total"].GetMetric()[2]
-	if image := app.GetLabel()[2].GetValue(); image != `reg.example/"app"` || app.GetCounter().GetValue() != 1.5 || app.GetTimestampMs() != 1_700_000_000_123 {
-		t.Errorf("processor time: %v", app)
+	switch image := app.GetLabel()[2].GetValue(); {
+	case image != `reg.example/"app"`:
+		t.Errorf("image: got %q, want %q", image, `reg.example/"app"`)
+	case app.GetCounter().GetValue() != 1.5:
+		t.Errorf("CPU time: got %v, want 1.5", app.GetCounter().GetValue())
+	case app.GetTimestampMs() != 1_700_000_000_123:
+		t.Errorf("timestamp: got %v, want 1700000000123", app.GetTimestampMs())
 	}
 }
 

@@ -25,8 +25,11 @@ func TestDeviceStats(t *testing.T) {
 		Name: "/dev/sda1", IO: cgroupfs.DeviceIO{Major: 8, Minor: 1, Reads: 10, ReadBytes: 1 << 20, Writes: 20, WriteBytes: 2 << 20},
 		Queue: &cadvisormetrics.Queue{ReadsMerged: 1, WritesMerged: 2, ReadTime: 3 * time.Second, WriteTime: 4 * time.Second, Current: 5, Busy: 6 * time.Second, Weighted: 7 * time.Second},
 	}
-	if diff := cmp.Diff(got, want); !ok || err != nil || diff != "" {
-		t.Errorf("%v, %v (-got +want):\n%s", ok, err, diff)
+	if !ok || err != nil {
+		t.Errorf("found: %t, error: %v; want the device", ok, err)
+	}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("device (-got +want):\n%s", diff)
 	}
 	for _, name := range []string{"/dev/sda2", "/dev/sda3", "/dev/sdb", ""} {
 		if got, ok, err := host.DeviceStats(name); ok || err != nil {

@@ -137,8 +137,14 @@ func TestRealHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if capacity.Cpu().Value() < 1 || info.KernelVersion == "" || info.BootID == "" {
-		t.Errorf("machine = %v, %+v", capacity, info)
+	if capacity.Cpu().Value() < 1 {
+		t.Errorf("got %v CPUs, want at least one", capacity.Cpu())
+	}
+	if info.KernelVersion == "" {
+		t.Error("the kernel version is empty")
+	}
+	if info.BootID == "" {
+		t.Error("the boot ID is empty")
 	}
 	if _, err := host.Free(); err != nil {
 		t.Error(err)

@@ -36,8 +36,14 @@ func TestContainerLimits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if capacity.Memory().String() != test.memory || capacity.Cpu().String() != test.cpu || *memory.AvailableBytes != test.available {
-			t.Errorf("%s: got memory %v, CPU %v and %d bytes available", name, capacity.Memory(), capacity.Cpu(), *memory.AvailableBytes)
+		if capacity.Memory().String() != test.memory {
+			t.Errorf("%s: memory: got %v, want %v", name, capacity.Memory().String(), test.memory)
+		}
+		if capacity.Cpu().String() != test.cpu {
+			t.Errorf("%s: CPU: got %v, want %v", name, capacity.Cpu().String(), test.cpu)
+		}
+		if *memory.AvailableBytes != test.available {
+			t.Errorf("%s: available bytes: got %v, want %v", name, *memory.AvailableBytes, test.available)
 		}
 	}
 }

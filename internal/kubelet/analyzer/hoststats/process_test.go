@@ -35,8 +35,13 @@ func TestProcess(t *testing.T) {
 		t.Errorf("started at %d, want 500 ticks after boot", at)
 	}
 	m := got.Memory
-	if *m.UsageBytes != 2<<20 || *m.WorkingSetBytes != 2<<20 || *m.RSSBytes != 1<<20 || *m.PageFaults != 1500 || *m.MajorPageFaults != 3 || *got.Swap.SwapUsageBytes != 4096 {
-		t.Errorf("memory %+v, swap %+v", m, got.Swap)
+	want := map[string]uint64{"usage": 2 << 20, "working set": 2 << 20, "RSS": 1 << 20, "faults": 1500, "major faults": 3, "swap": 4096}
+	memory := map[string]uint64{
+		"usage": *m.UsageBytes, "working set": *m.WorkingSetBytes, "RSS": *m.RSSBytes,
+		"faults": *m.PageFaults, "major faults": *m.MajorPageFaults, "swap": *got.Swap.SwapUsageBytes,
+	}
+	if diff := cmp.Diff(want, memory); diff != "" {
+		t.Errorf("memory (-want +got):\n%s", diff)
 	}
 	for process, want := range map[int]string{43: "has exited", 44: "too few fields", 45: "no such file"} {
 		if _, err := host.Process(process); err == nil || !strings.Contains(err.Error(), want) {
@@ -50,8 +55,17 @@ func TestOwnProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *got.Memory.RSSBytes < 1<<20 || *got.Memory.WorkingSetBytes < *got.Memory.RSSBytes || got.StartTime.After(time.Now()) || *got.Memory.PageFaults == 0 {
-		t.Errorf("the current process: %+v", got.Memory)
+	if *got.Memory.RSSBytes < 1<<20 {
+		t.Errorf("got an RSS of %d bytes, want at least 1 MiB", *got.Memory.RSSBytes)
+	}
+	if *got.Memory.WorkingSetBytes < *got.Memory.RSSBytes {
+		t.Errorf("the working set of %d bytes is less than the RSS of %d", *got.Memory.WorkingSetBytes, *got.Memory.RSSBytes)
+	}
+	if got.StartTime.After(time.Now()) {
+		t.Errorf("the start time %v is in the future", got.StartTime)
+	}
+	if *got.Memory.PageFaults == 0 {
+		t.Error("the process has had no page fault")
 	}
 }
 
@@ -78,8 +92,13 @@ func TestFiles(t *testing.T) {
 	if _, err := host.Files(44); err == nil {
 		t.Error("a process that is gone has files")
 	}
-	if got, err := New("/").Files(os.Getpid()); err != nil || got.Open == 0 || got.Limit == nil {
-		t.Errorf("the current process: %+v, %v", got, err)
+	switch got, err := New("/").Files(os.Getpid()); {
+	case err != nil:
+		t.Errorf("the current process: %v", err)
+	case got.Open == 0:
+		t.Error("the current process: no file is open")
+	case got.Limit == nil:
+		t.Error("the current process: the limit is unknown")
 	}
 }
 

@@ -146,8 +146,13 @@ func TestSlowWalkContinues(t *testing.T) {
 		}
 
 		time.Sleep(time.Minute)
-		if layer, ok := m.Layer("app"); !ok || !layer.Time.Time.Equal(began) || s.walks != 1 {
-			t.Errorf("after %d walks: %+v, want one result with the time of its start", s.walks, layer)
+		switch layer, ok := m.Layer("app"); {
+		case !ok:
+			t.Error("the layer has no result")
+		case !layer.Time.Time.Equal(began):
+			t.Errorf("the result has the time %v, want the start of its walk, %v", layer.Time, began)
+		case s.walks != 1:
+			t.Errorf("walks: got %v, want 1", s.walks)
 		}
 		time.Sleep(time.Minute)
 		update(t, m) // Run cancels this walk

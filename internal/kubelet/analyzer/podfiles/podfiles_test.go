@@ -88,8 +88,17 @@ func TestFiles(t *testing.T) {
 				got = append(got, f.Name)
 			}
 		}
-		if err != nil || !slices.Equal(got, want) || u.Files[1].Inodes != 2 || u.ImageVolumes["id-a"].Inodes != wantVolume || u.ImageVolumes["id-b"].Inodes != 0 {
-			t.Errorf("usage %+v, %v; want %q and a's volume", u, err, want)
+		switch {
+		case err != nil:
+			t.Error(err)
+		case !slices.Equal(got, want):
+			t.Errorf("files with content: got %q, want %q", got, want)
+		case u.Files[1].Inodes != 2:
+			t.Errorf("inodes of the second file: got %v, want 2", u.Files[1].Inodes)
+		case u.ImageVolumes["id-a"].Inodes != wantVolume:
+			t.Errorf("inodes of a's image volume: got %v, want %v", u.ImageVolumes["id-a"].Inodes, wantVolume)
+		case u.ImageVolumes["id-b"].Inodes != 0:
+			t.Errorf("inodes of b's image volume: got %v, want 0", u.ImageVolumes["id-b"].Inodes)
 		}
 	}
 	if calls := n.calls.Load(); calls != 2 {

@@ -55,8 +55,11 @@ func TestStartTime(t *testing.T) {
 		"what a runtime says for none": {time.Unix(0, 0), false},
 		"a clock that was not set":     {time.Unix(-5, 0), false},
 	} {
-		if got := startTime(test.at); got.IsZero() == test.want || test.want && !got.Time.Equal(test.at) {
-			t.Errorf("%s: %v", name, got)
+		switch got := startTime(test.at); {
+		case got.IsZero() == test.want:
+			t.Errorf("%s: got %v, want a time: %t", name, got, test.want)
+		case test.want && !got.Time.Equal(test.at):
+			t.Errorf("%s: got %v, want %v", name, got, test.at)
 		}
 	}
 }

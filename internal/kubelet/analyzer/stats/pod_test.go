@@ -59,12 +59,15 @@ func TestContainerOnAnotherKernel(t *testing.T) {
 	w.broken["processes of /pods/podu/new"] = fs.ErrNotExist
 	got, text := collectOnce(t, w, nil)
 	p := got.Summary.Pods[0]
-	if app := p.Containers[0]; *app.CPU.UsageCoreNanoSeconds != 3e9 || *app.Memory.WorkingSetBytes != 333 || app.Memory.AvailableBytes != nil {
-		t.Errorf("CPU %+v, memory %+v; want the runtime's", app.CPU, app.Memory)
+	app := p.Containers[0]
+	wantNumber(t, "the runtime's CPU time", app.CPU.UsageCoreNanoSeconds, 3e9)
+	wantNumber(t, "the runtime's working set", app.Memory.WorkingSetBytes, 333)
+	wantAbsent(t, "available memory", app.Memory.AvailableBytes)
+	wantNumber(t, "the runtime's received bytes", p.Network.RxBytes, 4242)
+	if len(p.Network.Interfaces) != 1 {
+		t.Errorf("got the interfaces %+v, want one", p.Network.Interfaces)
 	}
-	if *p.Network.RxBytes != 4242 || len(p.Network.Interfaces) != 1 || p.ProcessStats != nil {
-		t.Errorf("network %+v, processes %+v; want the runtime's, and unknown", p.Network, p.ProcessStats)
-	}
+	wantAbsent(t, "processes", p.ProcessStats)
 	wantSeries(t, text, "container_memory_working_set_bytes{"+appLabels+"} 333", "container_network_receive_bytes_total{"+sandboxLabels+`,interface="tap0"} 4242`)
 	if strings.Contains(text, "packets") || strings.Contains(text, "container_processes{"+appLabels) {
 		t.Errorf("unknown values have series:\n%s", text)

@@ -106,8 +106,15 @@ func TestSlowCalls(t *testing.T) {
 			t.Errorf("no series has the sandbox's image:\n%s", text)
 		}
 		s := last(t, c).Summary
-		if p := s.Pods[0]; s.Node.Runtime == nil || p.Network == nil || p.EphemeralStorage == nil || *p.EphemeralStorage.UsedBytes != 131 {
-			t.Errorf("got filesystems %+v, network %+v, total %+v; want all of them", s.Node.Runtime, p.Network, p.EphemeralStorage)
+		switch p := s.Pods[0]; {
+		case s.Node.Runtime == nil:
+			t.Error("the runtime's filesystems are missing")
+		case p.Network == nil:
+			t.Error("the pod's network is missing")
+		case p.EphemeralStorage == nil:
+			t.Error("the pod's ephemeral storage is missing")
+		case *p.EphemeralStorage.UsedBytes != 131:
+			t.Errorf("bytes of ephemeral storage: got %v, want 131", *p.EphemeralStorage.UsedBytes)
 		}
 	})
 }

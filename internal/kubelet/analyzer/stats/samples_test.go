@@ -55,9 +55,10 @@ func TestMemoryLimitOfRuntimeSample(t *testing.T) {
 
 func TestUnknownValuesAreAbsent(t *testing.T) {
 	r := &cgroupfs.Reading{Time: time.Now()}
-	if cpu := new(Collector).cpuStats("/", r, nil); cpu != nil || memoryStats(r) != nil || swapStats(r) != nil || ioStats(r) != nil {
-		t.Error("a reading without values has stats")
-	}
+	wantAbsent(t, "CPU", new(Collector).cpuStats("/", r, nil))
+	wantAbsent(t, "memory", memoryStats(r))
+	wantAbsent(t, "swap", swapStats(r))
+	wantAbsent(t, "I/O", ioStats(r))
 	var sum storage
 	sum.add(&statsapi.FsStats{})
 	if got := sum.stats(nil); got != nil {

@@ -16,6 +16,23 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
+func wantNumber(t *testing.T, what string, got *uint64, want uint64) {
+	t.Helper()
+	switch {
+	case got == nil:
+		t.Errorf("%s: got none, want %d", what, want)
+	case *got != want:
+		t.Errorf("%s: got %d, want %d", what, *got, want)
+	}
+}
+
+func wantAbsent[T any](t *testing.T, what string, got *T) {
+	t.Helper()
+	if got != nil {
+		t.Errorf("%s: got %+v, want none", what, *got)
+	}
+}
+
 func TestSummary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -36,40 +53,72 @@ func TestSummary(t *testing.T) {
 		if got := *p.CPU.UsageNanoCores; got != 2e8 {
 			t.Errorf("two seconds in ten: %d nanocores", got)
 		}
-		if len(p.Containers) != 1 || p.Containers[0].Name != "app" || p.Containers[0].StartTime.Unix() != 1_590_000_000 {
-			t.Fatalf("containers %+v, want the newest that runs", p.Containers)
+		switch {
+		case len(p.Containers) != 1:
+			t.Fatalf("got the containers %+v, want one", p.Containers)
+		case p.Containers[0].Name != "app":
+			t.Fatalf("container: got %q, want app", p.Containers[0].Name)
+		case p.Containers[0].StartTime.Unix() != 1_590_000_000:
+			t.Fatalf("the container started at %v, want the newest that runs", p.Containers[0].StartTime)
 		}
 		if got := p.StartTime.Unix(); got != 1_580_000_000 {
 			t.Errorf("the pod started at %d, want the creation of its sandbox", got)
 		}
 		app := p.Containers[0]
-		if *app.Memory.AvailableBytes != 1100 || *app.Rootfs.UsedBytes != 10 || *app.Rootfs.CapacityBytes != 200 || *app.Logs.UsedBytes != 20 {
-			t.Errorf("container: %+v", app)
+		wantNumber(t, "the container's available memory", app.Memory.AvailableBytes, 1100)
+		wantNumber(t, "the container's layer", app.Rootfs.UsedBytes, 10)
+		wantNumber(t, "the capacity for its layer", app.Rootfs.CapacityBytes, 200)
+		wantNumber(t, "the container's logs", app.Logs.UsedBytes, 20)
+
+		wantNumber(t, "bytes of ephemeral storage", p.EphemeralStorage.UsedBytes, 10+20+1+100)
+		wantNumber(t, "inodes of ephemeral storage", p.EphemeralStorage.InodesUsed, 1+2+1+4)
+		if got := p.EphemeralStorage.Time; got.Year() != 2000 {
+			t.Errorf("ephemeral storage has the time %v, want the oldest of its parts, that of the fake clock", got)
 		}
-		if e := p.EphemeralStorage; *e.UsedBytes != 10+20+1+100 || *e.InodesUsed != 1+2+1+4 || e.Time.Year() != 2000 { // the fake clock, which is the oldest of the timestamps
-			t.Errorf("ephemeral storage %d bytes, %d inodes at %v", *e.UsedBytes, *e.InodesUsed, e.Time)
+		wantNumber(t, "received bytes", p.Network.RxBytes, 77)
+		if p.Network.Name != "eth0" {
+			t.Errorf("interface: got %q, want eth0", p.Network.Name)
 		}
-		if *p.Network.RxBytes != 77 || p.Network.Name != "eth0" || *p.ProcessStats.ProcessCount != 3 {
-			t.Errorf("network %+v, processes %d", p.Network, *p.ProcessStats.ProcessCount)
+		wantNumber(t, "processes", p.ProcessStats.ProcessCount, 3)
+
+		if len(p.VolumeStats) != 4 {
+			t.Fatalf("got the volumes %+v, want four", p.VolumeStats)
 		}
-		if len(p.VolumeStats) != 4 || p.VolumeStats[0].PVCRef != nil || *p.VolumeStats[1].PVCRef != (statsapi.PVCReference{Namespace: "ns", Name: "claim"}) {
-			t.Errorf("volumes %+v", p.VolumeStats)
+		wantAbsent(t, "the first volume's claim", p.VolumeStats[0].PVCRef)
+		if diff := cmp.Diff(&statsapi.PVCReference{Namespace: "ns", Name: "claim"}, p.VolumeStats[1].PVCRef); diff != "" {
+			t.Errorf("the second volume's claim (-want +got):\n%s", diff)
 		}
-		if d := p.VolumeStats[3]; *d.CapacityBytes != 7 || d.UsedBytes != nil || d.Inodes != nil {
-			t.Errorf("a device: %+v, want its size alone", d)
-		}
+		device := p.VolumeStats[3]
+		wantNumber(t, "a device's size", device.CapacityBytes, 7)
+		wantAbsent(t, "a device's usage", device.UsedBytes)
+		wantAbsent(t, "a device's inodes", device.Inodes)
+
 		node := s.Node
-		if node.NodeName != "node" || node.StartTime.Unix() != 1_500_000_000 || *node.Memory.AvailableBytes != 4000 || *node.Memory.WorkingSetBytes != 6000 || *node.Memory.RSSBytes != 5000 {
-			t.Errorf("node %+v", node)
+		if node.NodeName != "node" {
+			t.Errorf("node name: got %q, want node", node.NodeName)
 		}
-		if *node.Fs.UsedBytes != 40 || *node.Fs.InodesUsed != 3 || *node.Runtime.ImageFs.UsedBytes != 33 || node.Runtime.ContainerFs == nil || *node.CPU.UsageNanoCores != 2e8 {
-			t.Errorf("disks %+v, %+v", node.Fs, node.Runtime)
+		if got := node.StartTime.Unix(); got != 1_500_000_000 {
+			t.Errorf("the node started at %d, want 1500000000", got)
 		}
+		wantNumber(t, "the node's available memory", node.Memory.AvailableBytes, 4000)
+		wantNumber(t, "the node's working set", node.Memory.WorkingSetBytes, 6000)
+		wantNumber(t, "the node's RSS", node.Memory.RSSBytes, 5000)
+		wantNumber(t, "the node's CPU", node.CPU.UsageNanoCores, 2e8)
+		wantNumber(t, "bytes on the node's filesystem", node.Fs.UsedBytes, 40)
+		wantNumber(t, "inodes on the node's filesystem", node.Fs.InodesUsed, 3)
+		wantNumber(t, "bytes of images", node.Runtime.ImageFs.UsedBytes, 33)
+		if node.Runtime.ContainerFs == nil {
+			t.Error("the container filesystem is missing")
+		}
+
 		if got, want := systemNames(s), []string{"kubelet", "runtime", "pods"}; !slices.Equal(got, want) {
 			t.Fatalf("system containers %v, want %v", got, want)
 		}
-		if runtime := node.SystemContainers[1]; *runtime.CPU.UsageNanoCores != 4e8 || *runtime.Memory.WorkingSetBytes != 55 || runtime.StartTime.Unix() != 1_550_000_000 {
-			t.Errorf("the runtime: %+v", runtime)
+		runtime := node.SystemContainers[1]
+		wantNumber(t, "the runtime's CPU", runtime.CPU.UsageNanoCores, 4e8)
+		wantNumber(t, "the runtime's working set", runtime.Memory.WorkingSetBytes, 55)
+		if got := runtime.StartTime.Unix(); got != 1_550_000_000 {
+			t.Errorf("the runtime started at %d, want 1550000000", got)
 		}
 	})
 }
@@ -162,12 +211,22 @@ func TestRuntimeProcess(t *testing.T) {
 			w.set(func() { n = w.lookups })
 			return n
 		}
-		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 55 || lookups() != 1 {
-			t.Errorf("%+v, looked up %d times", got, lookups())
+		switch got := runtime(); {
+		case got == nil:
+			t.Error("the runtime has no stats")
+		case *got.Memory.WorkingSetBytes != 55:
+			t.Errorf("working set: got %v, want 55", *got.Memory.WorkingSetBytes)
+		case lookups() != 1:
+			t.Errorf("lookups: got %v, want 1", lookups())
 		}
 		w.set(func() { w.starts, w.listen = 1_560_000_000, 66 })
-		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 66 || lookups() != 2 {
-			t.Errorf("after a restart: %+v, looked up %d times", got, lookups())
+		switch got := runtime(); {
+		case got == nil:
+			t.Error("after a restart: the runtime has no stats")
+		case *got.Memory.WorkingSetBytes != 66:
+			t.Errorf("after a restart: working set: got %v, want 66", *got.Memory.WorkingSetBytes)
+		case lookups() != 2:
+			t.Errorf("after a restart: lookups: got %v, want 2", lookups())
 		}
 		w.set(func() { w.starts, w.listen = 1_570_000_000, 0 })
 		if got := runtime(); got != nil || last(t, c).Failed {
@@ -226,8 +285,10 @@ func TestCadvisor(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		got = get()
-		if strings.Contains(got, `id="/pods/podu"`) || strings.Contains(got, "network") || !strings.Contains(got, `id="/pods/podu/new"`) || !strings.Contains(got, `cpu="total"} 7 `) {
-			t.Errorf("a broken group and network:\n%s", got)
+		for text, want := range map[string]bool{`id="/pods/podu"`: false, "network": false, `id="/pods/podu/new"`: true, `cpu="total"} 7 `: true} {
+			if strings.Contains(got, text) != want {
+				t.Errorf("with a broken group and network, want %q in the metrics: %t; got:\n%s", text, want, got)
+			}
 		}
 	})
 }
@@ -254,9 +315,17 @@ func TestContainersDown(t *testing.T) {
 		defer stop()
 		got := last(t, c)
 		p := got.Summary.Pods[0]
-		if got.Failed || len(p.VolumeStats) != 4 || p.CPU != nil || p.Containers == nil || len(p.Containers) != 0 || *p.EphemeralStorage.UsedBytes != 121 {
-			t.Errorf("failed %v, pod %+v", got.Failed, p)
+		if got.Failed {
+			t.Error("the collection has failed")
 		}
+		if len(p.VolumeStats) != 4 {
+			t.Errorf("got the volumes %+v, want four", p.VolumeStats)
+		}
+		wantAbsent(t, "the pod's CPU", p.CPU)
+		if p.Containers == nil || len(p.Containers) != 0 {
+			t.Errorf("got the containers %#v, want an empty list", p.Containers)
+		}
+		wantNumber(t, "bytes of ephemeral storage", p.EphemeralStorage.UsedBytes, 121)
 	})
 }
 
@@ -340,12 +409,18 @@ func TestResponses(t *testing.T) {
 				t.Fatal(err)
 			}
 			p := s.Pods[0]
-			if p.CPU == nil || p.Memory == nil || s.Node.CPU == nil || p.Containers[0].Memory == nil || len(s.Node.SystemContainers) != 3 {
-				t.Errorf("%s has no CPU and memory", name)
+			got := map[string]bool{
+				"pod CPU": p.CPU != nil, "pod memory": p.Memory != nil, "node CPU": s.Node.CPU != nil,
+				"container memory": p.Containers[0].Memory != nil, "three system containers": len(s.Node.SystemContainers) == 3,
+				"volumes": p.VolumeStats != nil, "network": p.Network != nil, "node filesystem": s.Node.Fs != nil,
+				"rlimit": s.Node.Rlimit != nil, "logs": p.Containers[0].Logs != nil, "processes": p.ProcessStats != nil,
 			}
-			others := p.VolumeStats != nil && p.Network != nil && s.Node.Fs != nil && s.Node.Rlimit != nil && p.Containers[0].Logs != nil && p.ProcessStats != nil
-			if none := p.VolumeStats == nil && p.Network == nil && s.Node.Fs == nil && s.Node.Rlimit == nil && p.Containers[0].Logs == nil && p.ProcessStats == nil; others != test.want || none == test.want {
-				t.Errorf("%s: others there %v, none there %v", name, others, none)
+			want := map[string]bool{
+				"pod CPU": true, "pod memory": true, "node CPU": true, "container memory": true, "three system containers": true,
+				"volumes": test.want, "network": test.want, "node filesystem": test.want, "rlimit": test.want, "logs": test.want, "processes": test.want,
+			}
+			if diff := cmp.Diff(want, got); diff != "" {
+				t.Errorf("%s: which stats are present (-want +got):\n%s", name, diff)
 			}
 		}
 		if again, _ := c.SummaryJSON(t.Context(), false); &again[0] != &full[0] {

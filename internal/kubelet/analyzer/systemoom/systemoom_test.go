@@ -88,8 +88,14 @@ func TestLimitOfTheNodesContainer(t *testing.T) {
 				",task_memcg=" + tc.cgroup + ",task=redis,pid=41,uid=0\n",
 			"3,2,5,-;Memory cgroup out of memory: Killed process 41 (redis) total-vm:9kB, anon-rss:8kB\n",
 		})
-		if !errors.Is(err, io.EOF) || cgroup != tc.cgroup || byHost != tc.byHost {
-			t.Errorf("%s: got a kill in %q, by the host: %t; %v", name, cgroup, byHost, err)
+		if !errors.Is(err, io.EOF) {
+			t.Errorf("%s: got the error %v, want EOF", name, err)
+		}
+		if cgroup != tc.cgroup {
+			t.Errorf("%s: cgroup: got %q, want %q", name, cgroup, tc.cgroup)
+		}
+		if byHost != tc.byHost {
+			t.Errorf("%s: killed by the host: got %v, want %v", name, byHost, tc.byHost)
 		}
 	}
 }
@@ -102,7 +108,8 @@ func TestFollow(t *testing.T) {
 	w := Watcher{Recorder: &record.FakeRecorder{}, Node: &v1.ObjectReference{}, Log: slog.New(slog.DiscardHandler)}
 	err := w.follow(ctx)
 	t.Log(err)
-	if !errors.Is(err, os.ErrClosed) && !errors.Is(err, os.ErrPermission) && !errors.Is(err, os.ErrNotExist) {
+	isInaccessible := errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist)
+	if !errors.Is(err, os.ErrClosed) && !isInaccessible {
 		t.Errorf("got %v, want an interrupted read or an inaccessible log", err)
 	}
 }

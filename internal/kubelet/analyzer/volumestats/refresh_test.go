@@ -39,8 +39,15 @@ func TestRefresh(t *testing.T) {
 				if took := refresh(t, a, p); took != 100*time.Millisecond {
 					t.Errorf("it took %v, want as long as one measurement", took)
 				}
-				if got := a.Volumes(p); len(got) == 0 || got[0].Name != "v" || got[0].Stale || time.Since(got[0].Time) != 0 {
-					t.Errorf("volumes %+v, want current stats of v", got)
+				switch got := a.Volumes(p); {
+				case len(got) == 0:
+					t.Error("no volume has stats")
+				case got[0].Name != "v":
+					t.Errorf("the first volume: got %q, want v", got[0].Name)
+				case got[0].Stale:
+					t.Error("the stats are stale")
+				case time.Since(got[0].Time) != 0:
+					t.Errorf("the age of the stats: got %v, want 0", time.Since(got[0].Time))
 				}
 				advance(4 * time.Second)
 				if took := refresh(t, a, p); took != 0 {

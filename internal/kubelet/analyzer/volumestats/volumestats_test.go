@@ -34,8 +34,21 @@ func TestFirstMeasurementIsImmediate(t *testing.T) {
 		a.Trigger()
 		advance(0)
 		got := a.Volumes(late)
-		if len(got) != 1 || got[0].Name != "there" || *got[0].UsedBytes != 8 || got[0].Stale || got[0].Method != podvolumes.ByWalk || !got[0].Ephemeral || got[0].Source != "emptyDir" {
-			t.Fatalf("volumes %+v, want the one that is there", got)
+		switch {
+		case len(got) != 1:
+			t.Fatalf("got the volumes %+v, want one", got)
+		case got[0].Name != "there":
+			t.Fatalf("volume: got %q, want there", got[0].Name)
+		case *got[0].UsedBytes != 8:
+			t.Fatalf("used bytes: got %v, want 8", *got[0].UsedBytes)
+		case got[0].Stale:
+			t.Fatal("the stats are stale")
+		case got[0].Method != podvolumes.ByWalk:
+			t.Fatalf("method: got %v, want %v", got[0].Method, podvolumes.ByWalk)
+		case !got[0].Ephemeral:
+			t.Fatal("the volume does not count as ephemeral")
+		case got[0].Source != "emptyDir":
+			t.Fatalf("source: got %q, want emptyDir", got[0].Source)
 		}
 		w.set(func() { w.hidden["/u/late"] = false })
 		advance(2 * time.Second)
@@ -256,8 +269,13 @@ func TestFailure(t *testing.T) {
 				advance(time.Second)
 				w.set(func() { w.fail["/u/v"] = test.err })
 				advance(3 * time.Minute)
-				if got := a.Volumes(p); len(got) != 1 || !got[0].Stale || got[0].UsedBytes == nil {
-					t.Errorf("%+v, want the last stats, stale", got)
+				switch got := a.Volumes(p); {
+				case len(got) != 1:
+					t.Errorf("got the volumes %+v, want one", got)
+				case !got[0].Stale:
+					t.Error("the stats are not marked as stale")
+				case got[0].UsedBytes == nil:
+					t.Error("the last usage was not kept")
 				}
 				if n := strings.Count(w.log.String(), "cannot measure volume"); n != test.told {
 					t.Errorf("told %d times, want %d", n, test.told)
@@ -283,8 +301,13 @@ func TestOff(t *testing.T) {
 		defer stop()
 		a.Trigger()
 		advance(time.Hour)
-		if len(a.Volumes(p)) != 0 || len(w.calls) != 0 || !strings.Contains(w.log.String(), "volumeStatsAggPeriod is negative") {
-			t.Errorf("measured %v, log %s", w.calls, &w.log)
+		switch {
+		case len(a.Volumes(p)) != 0:
+			t.Errorf("got the volumes %+v, want none", a.Volumes(p))
+		case len(w.calls) != 0:
+			t.Errorf("got the measurements %v, want none", w.calls)
+		case !strings.Contains(w.log.String(), "volumeStatsAggPeriod is negative"):
+			t.Errorf("the log does not name the setting: %s", &w.log)
 		}
 	})
 }
@@ -322,8 +345,13 @@ func TestRestart(t *testing.T) {
 		a.Trigger()
 		advance(0)
 		after := a.Volumes(pods[7])
-		if len(after) != 1 || len(before) != 1 || *after[0].UsedBytes != *before[0].UsedBytes || before[0].Time.Sub(after[0].Time).Abs() > time.Second {
-			t.Errorf("after a restart %+v, before %+v", after, before)
+		switch {
+		case len(after) != 1 || len(before) != 1:
+			t.Errorf("got %d volumes before a restart and %d after it, want one", len(before), len(after))
+		case *after[0].UsedBytes != *before[0].UsedBytes:
+			t.Errorf("used bytes after a restart: got %v, want %v", *after[0].UsedBytes, *before[0].UsedBytes)
+		case before[0].Time.Sub(after[0].Time).Abs() > time.Second:
+			t.Errorf("the time after a restart: got %v, want %v", after[0].Time, before[0].Time)
 		}
 		var n int
 		w.set(func() { n = len(w.calls) })
@@ -345,8 +373,13 @@ func TestReusedWalkRetainsItsTime(t *testing.T) {
 		cfg := w.config()
 		cfg.File = filepath.Join(t.TempDir(), "volumes.json")
 		check := func(a *Analyzer, when string) {
-			if got := a.Volumes(w.pods[0]); len(got) != 1 || got[0].Stale || !got[0].AsOf().Equal(w.walked) {
-				t.Errorf("%s: got %+v, want valid stats as of %v", when, got, w.walked)
+			switch got := a.Volumes(w.pods[0]); {
+			case len(got) != 1:
+				t.Errorf("%s: got the volumes %+v, want one", when, got)
+			case got[0].Stale:
+				t.Errorf("%s: the stats are stale", when)
+			case !got[0].AsOf().Equal(w.walked):
+				t.Errorf("%s: the stats are as of %v, want %v", when, got[0].AsOf(), w.walked)
 			}
 		}
 
@@ -395,8 +428,8 @@ func TestAbnormal(t *testing.T) {
 			if !slices.Equal(got, step.want) {
 				t.Errorf("events %q, want %q", got, step.want)
 			}
-			if now := a.Volumes(sick)[0].Abnormal; (now == nil) != (step.abnormal == nil) || now != nil && *now != *step.abnormal {
-				t.Errorf("it is said to be %v, want %v", now, step.abnormal)
+			if diff := cmp.Diff(step.abnormal, a.Volumes(sick)[0].Abnormal); diff != "" {
+				t.Errorf("abnormal (-want +got):\n%s", diff)
 			}
 		}
 		stop()
@@ -456,8 +489,14 @@ func TestClaims(t *testing.T) {
 	} {
 		v := &v1.Volume{Name: "v", VolumeSource: test.source}
 		claim := workload.ClaimName(p, v)
-		if claim != test.claim || isEphemeral(v) != test.ephemeral || kindOf(v) == "other" {
-			t.Errorf("%s: claim %q, ephemeral %v, kind %s", name, claim, isEphemeral(v), kindOf(v))
+		if claim != test.claim {
+			t.Errorf("%s: claim: got %q, want %q", name, claim, test.claim)
+		}
+		if isEphemeral(v) != test.ephemeral {
+			t.Errorf("%s: ephemeral: got %v, want %v", name, isEphemeral(v), test.ephemeral)
+		}
+		if kindOf(v) == "other" {
+			t.Errorf("%s: the kind is unknown", name)
 		}
 	}
 }
@@ -493,12 +532,23 @@ func TestMetrics(t *testing.T) {
 		advance(time.Second)
 		stop()
 		families, err := registry.Gather()
-		if err != nil || len(families) != 1 || families[0].GetName() != "kubelet_volume_metric_collection_duration_seconds" {
-			t.Fatalf("%v, %v", families, err)
+		switch {
+		case err != nil:
+			t.Fatal(err)
+		case len(families) != 1:
+			t.Fatalf("got the metrics %v, want one", families)
+		case families[0].GetName() != "kubelet_volume_metric_collection_duration_seconds":
+			t.Fatalf("name: got %q, want kubelet_volume_metric_collection_duration_seconds", families[0].GetName())
 		}
 		m := families[0].GetMetric()[0]
-		if m.GetLabel()[0].GetName() != "metric_source" || m.GetLabel()[0].GetValue() != "du" || m.GetHistogram().GetSampleCount() != 1 {
-			t.Errorf("%v", m)
+		if m.GetLabel()[0].GetName() != "metric_source" {
+			t.Errorf("label: got %q, want metric_source", m.GetLabel()[0].GetName())
+		}
+		if m.GetLabel()[0].GetValue() != "du" {
+			t.Errorf("the label's value: got %q, want du", m.GetLabel()[0].GetValue())
+		}
+		if m.GetHistogram().GetSampleCount() != 1 {
+			t.Errorf("samples: got %v, want 1", m.GetHistogram().GetSampleCount())
 		}
 		for method, want := range map[podvolumes.Method]string{
 			podvolumes.ByQuota: "fsquota", podvolumes.ByFilesystem: "statfs", podvolumes.ByDevice: "block", podvolumes.ByDriver: "driver.example",

@@ -96,8 +96,13 @@ func TestRemoteFilesystemIsNotWalked(t *testing.T) {
 		var s Scheduler
 		walked := false
 		usage, _, err := s.Volume(t.Context(), dir, func() (diskusage.Usage, error) { walked = true; return diskusage.Usage{}, nil })
-		if err != nil || walked != want || (usage != nil) != want {
-			t.Errorf("%s: got %v, %v, and walked = %t; want walked = %t", fsType, usage, err, walked, want)
+		switch {
+		case err != nil:
+			t.Errorf("%s: %v", fsType, err)
+		case walked != want:
+			t.Errorf("%s: walked: got %v, want %v", fsType, walked, want)
+		case (usage != nil) != want:
+			t.Errorf("%s: got the usage %v, want one: %t", fsType, usage, want)
 		}
 	}
 }
