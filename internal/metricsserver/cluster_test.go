@@ -255,8 +255,15 @@ func (c *cluster) testAutoscalers(t *testing.T) {
 	for _, pod := range all.Items {
 		for _, container := range pod.Containers {
 			got = append(got, pod.Namespace+"/"+pod.Name+"/"+container.Name)
-			if u := container.Usage; u.Cpu().IsZero() || u.Memory().Value() != kubeletsim.ContainerMemory || pod.Window.Duration <= 0 || time.Since(pod.Timestamp.Time).Abs() > time.Hour {
-				t.Errorf("got %+v", pod)
+			switch u := container.Usage; {
+			case u.Cpu().IsZero():
+				t.Errorf("%s/%s: the CPU usage is zero", pod.Name, container.Name)
+			case u.Memory().Value() != kubeletsim.ContainerMemory:
+				t.Errorf("%s/%s: memory: got %v, want %v", pod.Name, container.Name, u.Memory().Value(), kubeletsim.ContainerMemory)
+			case pod.Window.Duration <= 0:
+				t.Errorf("%s/%s: the window is %v, want a positive one", pod.Name, container.Name, pod.Window.Duration)
+			case time.Since(pod.Timestamp.Time).Abs() > time.Hour:
+				t.Errorf("%s/%s: the timestamp %v is not within an hour of now", pod.Name, container.Name, pod.Timestamp)
 			}
 		}
 	}
@@ -295,8 +302,15 @@ func (c *cluster) testAccess(t *testing.T) {
 	report := aggregated(t, func() (*top.Report, error) {
 		return top.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), top.Scope{Namespace: "shop"})
 	})
-	if v := report.Volumes; len(v) != 1 || v[0].PVCRef.Name != "orders" || v[0].NodeName != "n2" || *v[0].UsedBytes != kubeletsim.VolumeUsed {
-		t.Errorf("got %+v", v)
+	switch v := report.Volumes; {
+	case len(v) != 1:
+		t.Errorf("got the volumes %+v, want one", v)
+	case v[0].PVCRef.Name != "orders":
+		t.Errorf("claim: got %q, want orders", v[0].PVCRef.Name)
+	case v[0].NodeName != "n2":
+		t.Errorf("node: got %q, want n2", v[0].NodeName)
+	case *v[0].UsedBytes != kubeletsim.VolumeUsed:
+		t.Errorf("used bytes: got %v, want %v", *v[0].UsedBytes, kubeletsim.VolumeUsed)
 	}
 }
 

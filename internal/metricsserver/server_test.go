@@ -232,12 +232,20 @@ func listWhole(ctx context.Context, client *metricsclient.MetricsV1Client) error
 	if err != nil {
 		return err
 	}
-	if len(pods.Items) < 99 || len(pods.Items) > 100 || len(nodes.Items) < 10 {
-		return fmt.Errorf("got %d pods and %d nodes", len(pods.Items), len(nodes.Items))
+	switch {
+	case len(pods.Items) < 99 || len(pods.Items) > 100:
+		return fmt.Errorf("got %d pods, want 99 or 100", len(pods.Items))
+	case len(nodes.Items) < 10:
+		return fmt.Errorf("got %d nodes, want at least 10", len(nodes.Items))
 	}
 	for _, p := range pods.Items {
-		if len(p.Containers) != 2 || p.Labels["app"] != p.Name || p.Containers[1].Usage.Memory().Value() != kubeletsim.ContainerMemory {
-			return fmt.Errorf("got %+v", p)
+		switch {
+		case len(p.Containers) != 2:
+			return fmt.Errorf("pod %s: containers: got %v, want 2", p.Name, len(p.Containers))
+		case p.Labels["app"] != p.Name:
+			return fmt.Errorf("pod %s: label: got %q, want %q", p.Name, p.Labels["app"], p.Name)
+		case p.Containers[1].Usage.Memory().Value() != kubeletsim.ContainerMemory:
+			return fmt.Errorf("pod %s: memory: got %v, want %v", p.Name, p.Containers[1].Usage.Memory().Value(), kubeletsim.ContainerMemory)
 		}
 	}
 	return nil

@@ -339,8 +339,15 @@ func TestErrors(t *testing.T) {
 		{"GET", v1 + "/pods", respond.Protobuf + ";as=Table;g=meta.k8s.io;v=v1", 406, "only the following"},
 	} {
 		w := r.do(newRequest(t, tc.method, tc.url, tc.accept))
-		if got := decode[metav1.Status](t, w.Body.Bytes()); w.Code != tc.code || int(got.Code) != tc.code || got.Kind != "Status" || !strings.HasPrefix(got.Message, tc.message) {
-			t.Errorf("%s %s: got %d %s, want %d %q", tc.method, tc.url, w.Code, w.Body, tc.code, tc.message)
+		switch got := decode[metav1.Status](t, w.Body.Bytes()); {
+		case w.Code != tc.code:
+			t.Errorf("%s %s: got %d %s, want %d", tc.method, tc.url, w.Code, w.Body, tc.code)
+		case int(got.Code) != tc.code:
+			t.Errorf("%s %s: the code in the body: got %v, want %v", tc.method, tc.url, int(got.Code), tc.code)
+		case got.Kind != "Status":
+			t.Errorf("%s %s: kind: got %q, want Status", tc.method, tc.url, got.Kind)
+		case !strings.HasPrefix(got.Message, tc.message):
+			t.Errorf("%s %s: got the message %q, want one that begins with %q", tc.method, tc.url, got.Message, tc.message)
 		}
 	}
 }
@@ -394,8 +401,13 @@ func TestGzip(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if got, err := io.ReadAll(body); err != nil || !json.Valid(got) || !bytes.Equal(got, r.get(t, url, "")) {
-				t.Errorf("%s differs from the plain response (%v)", url, err)
+			switch got, err := io.ReadAll(body); {
+			case err != nil:
+				t.Errorf("%s: %v", url, err)
+			case !json.Valid(got):
+				t.Errorf("%s: the response is not valid JSON", url)
+			case !bytes.Equal(got, r.get(t, url, "")):
+				t.Errorf("%s: the response differs from the plain one", url)
 			}
 		}
 	})

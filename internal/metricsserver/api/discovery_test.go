@@ -11,8 +11,14 @@ func TestAggregatedDiscoveryHasAnETag(t *testing.T) {
 	request := newRequest(t, http.MethodGet, "/apis", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")
 	first := r.do(request)
 	tag := first.Header().Get("ETag")
-	if first.Code != http.StatusOK || len(tag) < 10 || first.Header().Get("Vary") != "Accept" {
-		t.Fatalf("%d %v", first.Code, first.Header())
+	if first.Code != http.StatusOK {
+		t.Fatalf("status: got %v, want %v", first.Code, http.StatusOK)
+	}
+	if len(tag) < 10 {
+		t.Fatalf("got the ETag %q, want at least ten characters", tag)
+	}
+	if first.Header().Get("Vary") != "Accept" {
+		t.Fatalf("Vary: got %q, want Accept", first.Header().Get("Vary"))
 	}
 	for cached, want := range map[string]int{tag: http.StatusNotModified, `"old"`: http.StatusOK} {
 		request.Header.Set("If-None-Match", cached)

@@ -162,8 +162,13 @@ func TestPodWithAnUnmeasuredContainer(t *testing.T) {
 		s.run("web-2", "finished", 0, 0)
 		s.scrape(1)
 		list := decode[v1alpha1.List[v1alpha1.PodUsage]](t, s.get(t, extended+"/podusages?names=shop/web-1,shop/web-2&window=5m", "")).Items
-		if got := list[0]; got.Usage != nil || !strings.Contains(got.Absent["usage"], "container late") || got.History.CPU.Measured != lasting(4*period) {
-			t.Errorf("got %+v, want no usage and no new history while a running container has none", got)
+		switch got := list[0]; {
+		case got.Usage != nil:
+			t.Errorf("while a running container has no usage: the pod's usage: got %+v, want none", got.Usage)
+		case !strings.Contains(got.Absent["usage"], "container late"):
+			t.Errorf("while a running container has no usage: the explanation %q does not name the container", got.Absent["usage"])
+		case got.History.CPU.Measured != lasting(4*period):
+			t.Errorf("while a running container has no usage: the length of the history: got %v, want %v", got.History.CPU.Measured, lasting(4*period))
 		}
 		expect(t, "with a finished container", list[1].Measurement, measured(300, 30*mi))
 
@@ -225,8 +230,13 @@ func TestNodeUsageAndGrowth(t *testing.T) {
 			Absent:     v1alpha1.Absent{"network": notReported, "pressure": notReported, "rssBytes": notReported},
 		})
 		n2 := decode[v1alpha1.NodeUsage](t, s.get(t, extended+"/nodeusages/n2?series=true", ""))
-		if n2.Usage != nil || n2.Absent["usage"] == "" || n2.Absent["filesystem"] == "" || n2.Absent["history"] == "" {
-			t.Errorf("n2: got %+v, want each absence explained", n2)
+		if n2.Usage != nil {
+			t.Errorf("n2: got the usage %+v, want none", n2.Usage)
+		}
+		for _, field := range []string{"usage", "filesystem", "history"} {
+			if n2.Absent[field] == "" {
+				t.Errorf("n2: the absence of %s is not explained: %v", field, n2.Absent)
+			}
 		}
 		volume := decode[v1alpha1.VolumeMetrics](t, s.get(t, extended+"/namespaces/shop/volumemetrics/data?series=true", ""))
 		expect(t, "volume", []any{volume.Growth, volume.History.Used.Peaks[60]}, []any{growth, known(195 * mi)})
@@ -359,8 +369,12 @@ func FuzzParameters(f *testing.F) {
 	f.Fuzz(func(t *testing.T, names, window, sortBy, top string) {
 		params := url.Values{"names": {names}, "window": {window}, "sortBy": {sortBy}, "top": {top}}
 		w := r.do(newRequest(t, http.MethodGet, extended+"/namespaces/a/podusages?"+params.Encode(), ""))
-		if w.Code != http.StatusBadRequest && (w.Code != http.StatusOK || strings.Contains(w.Body.String(), `"namespace":"b"`)) {
-			t.Errorf("got %d %s", w.Code, w.Body)
+		switch {
+		case w.Code == http.StatusBadRequest:
+		case w.Code != http.StatusOK:
+			t.Errorf("got %d %s, want 200 or 400", w.Code, w.Body)
+		case strings.Contains(w.Body.String(), `"namespace":"b"`):
+			t.Errorf("the response has a pod of another namespace: %s", w.Body)
 		}
 	})
 }

@@ -56,8 +56,13 @@ func TestPodIsServedOnlyWithAllRunningContainers(t *testing.T) {
 			r.addNode("n", nil, store.Usage{}, []store.Pod{sampled}, nil)
 			r.Pods.Put(&partial)
 			w, listed := r.do(newRequest(t, http.MethodGet, v1+"/namespaces/shop/pods/web", "")), strings.Contains(string(r.get(t, v1+"/pods", "")), "web")
-			if served := test.want == ""; (w.Code == http.StatusOK) != served || listed != served || !strings.Contains(w.Body.String(), test.want) {
-				t.Errorf("%s: listed: %t; %d %s", name, listed, w.Code, w.Body)
+			switch served := test.want == ""; {
+			case (w.Code == http.StatusOK) != served:
+				t.Errorf("%s: got %d %s, want the pod served: %t", name, w.Code, w.Body, served)
+			case listed != served:
+				t.Errorf("%s: listed: got %v, want %v", name, listed, served)
+			case !strings.Contains(w.Body.String(), test.want):
+				t.Errorf("%s: got %s, want a response with %q", name, w.Body, test.want)
 			}
 			if !r.Pods.AnyRunning("n") || r.Pods.AnyRunning("other") {
 				t.Errorf("%s: the pod does not count for its node alone", name)

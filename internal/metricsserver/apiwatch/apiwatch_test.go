@@ -118,7 +118,10 @@ func TestOutages(t *testing.T) {
 					verb = "watch "
 				}
 				got, want = append(got, verb+query.Get("resourceVersion")+query.Get("continue")), append(append(want, step.request), step.delivered...)
-				if err := watcher.Ready(); (err == nil) != (step.ready == "") || (err != nil && !strings.Contains(err.Error(), step.ready)) {
+				switch err := watcher.Ready(); {
+				case (err == nil) != (step.ready == ""):
+					t.Errorf("after %q: Ready says %v, want an error: %t", got, err, step.ready != "")
+				case err != nil && !strings.Contains(err.Error(), step.ready):
 					t.Errorf("after %q: Ready says %v, want %q", got, err, step.ready)
 				}
 				switch step.code {
@@ -148,8 +151,11 @@ func TestTruncatedList(t *testing.T) {
 		for size := range len(whole) + 1 {
 			items := 0
 			err := newDecoder(w.MediaType, bytes.NewReader(whole[:size])).list(&metav1.ListMeta{}, func([]byte) error { items++; return nil })
-			if (err == nil && items != 3) || (err != nil && size == len(whole)) {
-				t.Fatalf("%s, %d of %d bytes: %d items, %v", w.MediaType, size, len(whole), items, err)
+			if err == nil && items != 3 {
+				t.Fatalf("%s, %d of %d bytes: got %d items without an error, want 3", w.MediaType, size, len(whole), items)
+			}
+			if err != nil && size == len(whole) {
+				t.Fatalf("%s, %d of %d bytes: the whole list is rejected: %v", w.MediaType, size, len(whole), err)
 			}
 		}
 	}

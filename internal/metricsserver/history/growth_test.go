@@ -47,7 +47,11 @@ func TestForecastOfShapes(t *testing.T) {
 				if tc.rate == 0 && left != nil {
 					t.Fatalf("at %d s: full in %v, want no forecast", second, left)
 				}
-				if want := float64(size-used) / tc.rate; tc.rate > 0 && (left == nil || left.Seconds() < want*0.7 || left.Seconds() > want*1.6) {
+				switch want := float64(size-used) / tc.rate; {
+				case tc.rate <= 0:
+				case left == nil:
+					t.Fatalf("at %d s: no forecast, want about %.0f s", second, want)
+				case left.Seconds() < want*0.7 || left.Seconds() > want*1.6:
 					t.Fatalf("at %d s: full in %v, want about %.0f s", second, left, want)
 				}
 			}
@@ -118,7 +122,12 @@ func TestRarelyWalkedVolume(t *testing.T) {
 		}
 	}
 	q.Window = 15 * time.Minute
-	if g := f.growth(q); g == nil || g.TimeUntilFull == nil || g.TimeUntilFull.Duration != 700*time.Second {
-		t.Errorf("got the forecast %+v, want 700 s until full", g)
+	switch g := f.growth(q); {
+	case g == nil:
+		t.Error("got no growth")
+	case g.TimeUntilFull == nil:
+		t.Errorf("the growth %+v has no forecast", g)
+	case g.TimeUntilFull.Duration != 700*time.Second:
+		t.Errorf("time until full: got %v, want %v", g.TimeUntilFull.Duration, 700*time.Second)
 	}
 }

@@ -46,8 +46,13 @@ func TestSeriesModel(t *testing.T) {
 				}
 			}
 			near := func(got *int64, want float64) bool { return got != nil && math.Abs(float64(*got)-want) <= 1+want/1e5 }
-			if (seconds == 0 && gotMean != nil) || (seconds > 0 && (!near(gotMean, sum/seconds) || !near(gotPeak, peak))) {
-				t.Fatalf("%s: got %+v, want mean %v and peak %v over %v s", what, got, sum/seconds, peak, seconds)
+			switch {
+			case seconds == 0 && gotMean != nil:
+				t.Fatalf("%s: got the mean %d, want none without samples", what, *gotMean)
+			case seconds > 0 && !near(gotMean, sum/seconds):
+				t.Fatalf("%s: got %+v, want the mean %v over %v s", what, got, sum/seconds, seconds)
+			case seconds > 0 && !near(gotPeak, peak):
+				t.Fatalf("%s: got %+v, want the peak %v", what, got, peak)
 			}
 			return seconds
 		}

@@ -105,8 +105,13 @@ func TestHistoryOutlivesRestartsAndRollouts(t *testing.T) {
 				t.Errorf("the workload's activity: got %q, want %q", got, test.want)
 			}
 		}
-		if got := summary(week.CPU); got != "mean 400, peak 800, for 3h0m0s" || len(week.CPU.Means) != 169 || week.Step.Duration != time.Hour {
-			t.Errorf("the week: %s, in %d steps of %v", got, len(week.CPU.Means), week.Step)
+		switch got := summary(week.CPU); {
+		case got != "mean 400, peak 800, for 3h0m0s":
+			t.Errorf("the week: CPU: got %q, want mean 400, peak 800, for 3h0m0s", got)
+		case len(week.CPU.Means) != 169:
+			t.Errorf("the week: steps: got %v, want 169", len(week.CPU.Means))
+		case week.Step.Duration != time.Hour:
+			t.Errorf("the week: the length of a step: got %v, want %v", week.Step.Duration, time.Hour)
 		}
 		if got := summary(r.Volume("ns", "data", lasting(v1alpha1.MaxWindow)).Used); got != "mean 200, peak 400, for 3h0m0s" {
 			t.Errorf("the claim's week: %s", got)

@@ -112,11 +112,18 @@ func TestPartialPod(t *testing.T) {
 	want := pod("ns", "web", "n1", wholePod().Labels)
 	want.Metadata.ResourceVersion, want.Metadata.UID, want.Spec.Containers = "7", "u", []PartialContainer{{Name: "c"}}
 	var fromProto, fromJSON PartialPod
-	if data, err := wholePod().Marshal(); err != nil || fromProto.Unmarshal(data) != nil || !cmp.Equal(&fromProto, want) {
-		t.Errorf("from protobuf: %+v, %v", fromProto, err)
+	data, err := wholePod().Marshal()
+	testkit.Must(t, err)
+	testkit.Must(t, fromProto.Unmarshal(data))
+	if diff := cmp.Diff(want, &fromProto); diff != "" {
+		t.Errorf("from protobuf (-want +got):\n%s", diff)
 	}
-	if data, err := json.Marshal(wholePod()); err != nil || json.Unmarshal(data, &fromJSON) != nil || !cmp.Equal(&fromJSON, want) {
-		t.Errorf("from JSON: %+v, %v", fromJSON, err)
+
+	data, err = json.Marshal(wholePod())
+	testkit.Must(t, err)
+	testkit.Must(t, json.Unmarshal(data, &fromJSON))
+	if diff := cmp.Diff(want, &fromJSON); diff != "" {
+		t.Errorf("from JSON (-want +got):\n%s", diff)
 	}
 }
 

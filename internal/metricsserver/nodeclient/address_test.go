@@ -36,8 +36,13 @@ func TestReturnToThePreferredAddress(t *testing.T) {
 		t.Helper()
 		dialed, k.returnDue = nil, time.Now().Add(due)
 		url := f.usage().URL
-		if got := strings.Join(dialed, " "); got != wantDialed || !strings.Contains(url, wantHost) || strings.Count(log.String(), "at another address") != wantLines {
-			t.Errorf("dialed %q, want %q; scraped %s, want %s; log:\n%s", got, wantDialed, url, wantHost, &log)
+		switch got := strings.Join(dialed, " "); {
+		case got != wantDialed:
+			t.Errorf("dialed: got %q, want %q", got, wantDialed)
+		case !strings.Contains(url, wantHost):
+			t.Errorf("scraped %s, want the host %s", url, wantHost)
+		case strings.Count(log.String(), "at another address") != wantLines:
+			t.Errorf("want %d lines about another address; log:\n%s", wantLines, &log)
 		}
 	}
 	down = true

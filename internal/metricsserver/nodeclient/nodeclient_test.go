@@ -87,8 +87,15 @@ func (f *fixture) usage() *store.Report {
 func (f *fixture) fails(reason v1alpha1.Reason, words string) {
 	f.t.Helper()
 	err := f.client.Usage(f.t.Context(), new(f.target), func(*store.Report) { f.t.Error("got a report") })
-	if got, ok := errors.AsType[*v1alpha1.Failure](err); !ok || got.Reason != reason || got.Remedy == "" || !strings.Contains(got.Error(), words) {
-		f.t.Fatalf("got %s: %v; want %s with %q and a remedy", reasonOf(err), err, reason, words)
+	switch got, ok := errors.AsType[*v1alpha1.Failure](err); {
+	case !ok:
+		f.t.Fatalf("got %v, want a failure with the reason %s", err, reason)
+	case got.Reason != reason:
+		f.t.Fatalf("got %s: %v; want the reason %s", got.Reason, err, reason)
+	case got.Remedy == "":
+		f.t.Fatalf("the failure has no remedy: %v", err)
+	case !strings.Contains(got.Error(), words):
+		f.t.Fatalf("got %v, want a message with %q", err, words)
 	}
 }
 
@@ -98,15 +105,36 @@ func (f *fixture) checkReport(r *store.Report) {
 	for _, c := range r.Containers {
 		names = append(names, c.Namespace+"/"+c.Pod+"/"+c.Name)
 		cores := float64(c.CPU) / float64(c.Time-c.Start) / 1e6
-		if !cmp.Equal(cores, kubeletsim.ContainerCores, cmpopts.EquateApprox(1e-6, 0)) || c.Memory != kubeletsim.ContainerMemory || c.Swap != kubeletsim.ContainerSwap {
-			f.t.Errorf("%+v: %v cores", c, cores)
+		if !cmp.Equal(cores, kubeletsim.ContainerCores, cmpopts.EquateApprox(1e-6, 0)) {
+			f.t.Errorf("%s/%s: got %v cores, want %v", c.Pod, c.Name, cores, kubeletsim.ContainerCores)
+		}
+		if c.Memory != kubeletsim.ContainerMemory {
+			f.t.Errorf("%s/%s: memory: got %v, want %v", c.Pod, c.Name, c.Memory, kubeletsim.ContainerMemory)
+		}
+		if c.Swap != kubeletsim.ContainerSwap {
+			f.t.Errorf("%s/%s: swap: got %v, want %v", c.Pod, c.Name, c.Swap, kubeletsim.ContainerSwap)
 		}
 	}
 	if got, want := strings.Join(names, " "), "shop/db/sql shop/web/app shop/web/proxy"; got != want {
 		f.t.Errorf("containers %q, want %q", got, want)
 	}
-	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Requested.IsZero() || r.Warning != nil {
-		f.t.Errorf("node %+v, clock %v, warning %v", r.Node, r.Clock, r.Warning)
+	if r.Node.CPU == 0 {
+		f.t.Error("the node has no CPU time")
+	}
+	if r.Node.Memory != kubeletsim.NodeMemory {
+		f.t.Errorf("the node's memory: got %v, want %v", r.Node.Memory, kubeletsim.NodeMemory)
+	}
+	if r.Node.Swap != kubeletsim.NodeSwap {
+		f.t.Errorf("the node's swap: got %v, want %v", r.Node.Swap, kubeletsim.NodeSwap)
+	}
+	if r.Clock.IsZero() {
+		f.t.Error("the report has no time of the node's clock")
+	}
+	if r.Requested.IsZero() {
+		f.t.Error("the report has no time of its request")
+	}
+	if r.Warning != nil {
+		f.t.Errorf("warning: got %+v, want none", r.Warning)
 	}
 }
 

@@ -125,8 +125,15 @@ func TestPodListedTwice(t *testing.T) {
 	check(t, parse(&b, readSummaryUsage, strings.NewReader(body)))
 	disk, _, err := readSummaryDetails(strings.NewReader(body), time.Now())
 	check(t, err)
-	if len(b.Containers) != 1 || b.Containers[0].Memory != 2003 || len(disk.Pods) != 1 || disk.Pods[0].EphemeralBytes != 2003 {
-		t.Errorf("want the instance that started last: %+v, %+v", b.Containers, disk.Pods)
+	switch {
+	case len(b.Containers) != 1:
+		t.Errorf("got the containers %+v, want one", b.Containers)
+	case b.Containers[0].Memory != 2003:
+		t.Errorf("got the memory %d, want 2003 of the instance that started last", b.Containers[0].Memory)
+	case len(disk.Pods) != 1:
+		t.Errorf("got the pods %+v, want one", disk.Pods)
+	case disk.Pods[0].EphemeralBytes != 2003:
+		t.Errorf("got %d ephemeral bytes, want 2003 of the instance that started last", disk.Pods[0].EphemeralBytes)
 	}
 }
 
@@ -148,8 +155,13 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 
 func TestSummaryOfAHugePod(t *testing.T) {
 	_, _, err := readSummaryDetails(strings.NewReader(`{"pods":[{"x":"`+strings.Repeat("x", 2*maxObjectBytes)+`"}]}`), time.Now())
-	if f := explain("", err); f.Reason != v1alpha1.BodyTooLarge || !strings.Contains(f.Message, "512 KiB") || strings.Contains(f.Remedy, "--") {
-		t.Errorf("got %v; want the limit, and no flag, for none raises it", f)
+	switch f := explain("", err); {
+	case f.Reason != v1alpha1.BodyTooLarge:
+		t.Errorf("reason: got %v, want %v", f.Reason, v1alpha1.BodyTooLarge)
+	case !strings.Contains(f.Message, "512 KiB"):
+		t.Errorf("the message %q does not give the limit", f.Message)
+	case strings.Contains(f.Remedy, "--"):
+		t.Errorf("the remedy %q names a flag, but none raises the limit", f.Remedy)
 	}
 }
 
@@ -163,15 +175,27 @@ func TestBuilderReleasesLargeBuffers(t *testing.T) {
 
 func checkSound(t *testing.T, r *store.Report) {
 	for i, c := range r.Containers {
-		if c.CPU < 0 || c.Memory < 0 || c.Swap < store.Unknown || c.Name == "" {
-			t.Errorf("%+v", c)
+		if c.CPU < 0 {
+			t.Errorf("the CPU time is negative: %+v", c)
+		}
+		if c.Memory < 0 {
+			t.Errorf("the memory is negative: %+v", c)
+		}
+		if c.Swap < store.Unknown {
+			t.Errorf("the swap is negative: %+v", c)
+		}
+		if c.Name == "" {
+			t.Errorf("the container has no name: %+v", c)
 		}
 		if i == 0 {
 			continue
 		}
 		p := r.Containers[i-1]
-		if order := store.ComparePods(p.Namespace, p.Pod, c.Namespace, c.Pod); order > 0 || (order == 0 && p.Name >= c.Name) {
-			t.Errorf("%+v comes before %+v", p, c)
+		switch order := store.ComparePods(p.Namespace, p.Pod, c.Namespace, c.Pod); {
+		case order > 0:
+			t.Errorf("the pods are out of order: %+v comes before %+v", p, c)
+		case order == 0 && p.Name >= c.Name:
+			t.Errorf("a pod's containers are out of order: %+v comes before %+v", p, c)
 		}
 	}
 }

@@ -85,8 +85,13 @@ func TestOwnership(t *testing.T) {
 	for i := range 3000 {
 		before, after := owner(fmt.Sprint(i), "a", "b", "c"), owner(fmt.Sprint(i), "a", "b")
 		shares[before]++
-		if len(before) != 1 || len(after) != 1 || (before != "c" && after != before) {
-			t.Fatalf("node %d is owned by %q, and without c by %q", i, before, after)
+		switch {
+		case len(before) != 1:
+			t.Fatalf("node %d: got the owners %q, want one", i, before)
+		case len(after) != 1:
+			t.Fatalf("node %d: without c: got the owners %q, want one", i, after)
+		case before != "c" && after != before:
+			t.Fatalf("node %d: it moved from %q to %q, although only c has left", i, before, after)
 		}
 	}
 	if min(shares["a"], shares["b"], shares["c"]) < 900 {

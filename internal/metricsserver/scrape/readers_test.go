@@ -32,8 +32,13 @@ func TestScrapesFollowReaders(t *testing.T) {
 			readers.Read(t.Context())
 			snapshot := f.store.Snapshot("a")
 			usage, ok := snapshot.NodeUsage()
-			if age := time.Since(snapshot.Received); !ok || age >= period*2/3 || usage.Window > IdlePeriod {
-				t.Errorf("a reader got the usage %+v, which is %v old", usage, age)
+			switch age := time.Since(snapshot.Received); {
+			case !ok:
+				t.Error("a reader got no usage")
+			case age >= period*2/3:
+				t.Errorf("a reader got a usage that is %v old, want less than %v", age, period*2/3)
+			case usage.Window > IdlePeriod:
+				t.Errorf("a reader got a window of %v, want at most %v", usage.Window, IdlePeriod)
 			}
 			wait(period)
 		}

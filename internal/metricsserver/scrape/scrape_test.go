@@ -279,8 +279,14 @@ func TestSpreadAndIndependent(t *testing.T) {
 			last := calls[len(calls)-1]
 			perSecond[last%period/time.Second]++
 			s := f.store.Snapshot(name)
-			if s.Node.Window != period || s.Node.CPU != 1e9 || s.Received.Sub(f.began) != last {
-				t.Fatalf("%s, scraped at %v: %+v", name, calls, s)
+			if s.Node.Window != period {
+				t.Fatalf("%s, scraped at %v: window: got %v, want %v", name, calls, s.Node.Window, period)
+			}
+			if s.Node.CPU != 1e9 {
+				t.Fatalf("%s, scraped at %v: CPU: got %v, want 1e9", name, calls, s.Node.CPU)
+			}
+			if s.Received.Sub(f.began) != last {
+				t.Fatalf("%s, scraped at %v: time of receipt: got %v, want %v", name, calls, s.Received.Sub(f.began), last)
 			}
 		}
 		if slices.Min(perSecond) < 18 || slices.Max(perSecond) > 54 {
@@ -310,8 +316,13 @@ func TestFailureAndRecovery(t *testing.T) {
 		f.take("a")
 		f.fail("a", v1alpha1.ConnectionRefused)
 		wait(2 * period)
-		if calls := f.take("a"); len(calls) != 3 || calls[1]-calls[0] != period/10 || f.store.Snapshot("a") == nil {
-			t.Errorf("want one retry and the last usage kept: calls at %v, %+v", calls, f.status("a"))
+		switch calls := f.take("a"); {
+		case len(calls) != 3:
+			t.Errorf("got calls at %v, want three, with one retry", calls)
+		case calls[1]-calls[0] != period/10:
+			t.Errorf("the delay of the retry: got %v, want %v", calls[1]-calls[0], period/10)
+		case f.store.Snapshot("a") == nil:
+			t.Errorf("the last usage was not kept: %+v", f.status("a"))
 		}
 		f.exposes(`metrics_server_node_scrape_status{node="a",reason="ConnectionRefused",state="Failing"} 1`,
 			`metrics_server_kubelet_request_total{success="false"} 3`, `metrics_server_node_points{node="a"} 2`)
@@ -323,8 +334,13 @@ func TestFailureAndRecovery(t *testing.T) {
 		f.fail("a", "")
 		wait(2 * period)
 		f.wantOutput("scraped again", "event a Normal ScrapeRecovered")
-		if s := f.status("a"); s.State != v1alpha1.OK || s.Points != 2 || s.Failure != nil {
-			t.Errorf("%+v", s)
+		switch s := f.status("a"); {
+		case s.State != v1alpha1.OK:
+			t.Errorf("state: got %v, want %v", s.State, v1alpha1.OK)
+		case s.Points != 2:
+			t.Errorf("points: got %v, want 2", s.Points)
+		case s.Failure != nil:
+			t.Errorf("failure: got %+v, want none", s.Failure)
 		}
 	})
 }

@@ -40,7 +40,13 @@ func TestActivityRatesOfSeveralPods(t *testing.T) {
 	for _, pod := range []ActivityRates{{1, 2, 10, 10}, {3, 4, 30, 0}, {5, 6, Unknown, Unknown}, NoActivityRates()} {
 		sum = sum.Plus(pod)
 	}
-	if sum.Read != 9 || sum.Written != 12 || sum.ThrottledShare() != 0.25 {
-		t.Errorf("got %+v", sum)
+	if sum.Read != 9 {
+		t.Errorf("read: got %v, want 9", sum.Read)
+	}
+	if sum.Written != 12 {
+		t.Errorf("written: got %v, want 12", sum.Written)
+	}
+	if sum.ThrottledShare() != 0.25 {
+		t.Errorf("throttled share: got %v, want 0.25", sum.ThrottledShare())
 	}
 }

@@ -154,8 +154,14 @@ func TestSlowKubelet(t *testing.T) {
 	var s *Snapshot
 	for i, at := 0, 108*time.Second; at < 6*time.Minute; i, at = i+1, at+period {
 		s = next(s, m.report(at), m.epoch.Add(at), limits{minWindow: 2 * time.Second, maxAge: 3 * period})
-		if pod := s.Pod("shop", "web"); i > 0 && (pod == nil || pod.Containers[0].CPU != 1e9 || pod.Containers[0].Window != time.Minute) {
-			t.Errorf("at %s: %+v", at, s.Pods)
+		switch pod := s.Pod("shop", "web"); {
+		case i == 0:
+		case pod == nil:
+			t.Errorf("at %s: the pod has no usage: %+v", at, s.Pods)
+		case pod.Containers[0].CPU != 1e9:
+			t.Errorf("at %s: got %v nanocores, want one core", at, pod.Containers[0].CPU)
+		case pod.Containers[0].Window != time.Minute:
+			t.Errorf("at %s: got a window of %v, want a minute", at, pod.Containers[0].Window)
 		}
 	}
 }

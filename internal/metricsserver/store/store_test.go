@@ -257,8 +257,13 @@ func TestBoundedAge(t *testing.T) {
 			t.Errorf("gone after three periods: %v", err)
 		}
 		time.Sleep(time.Second)
-		if s.Ready() == nil || s.Snapshot("a") != nil || s.Disk("a") == nil {
-			t.Errorf("want storage and no usage: %+v", s.Records())
+		switch {
+		case s.Ready() == nil:
+			t.Error("the store is ready without any usage")
+		case s.Snapshot("a") != nil:
+			t.Errorf("usage: got %+v, want none", s.Snapshot("a"))
+		case s.Disk("a") == nil:
+			t.Error("the storage stats were dropped with the usage")
 		}
 		time.Sleep(3 * time.Minute)
 		if s.Disk("a") != nil {
@@ -385,8 +390,16 @@ func FuzzNoAbsurdUsage(f *testing.F) {
 			s = next(s, &r, now, l)
 			u, ok := s.NodeUsage()
 			age := now.Sub(time.UnixMilli(u.UnixMilli))
-			if ok && (u.CPU < 0 || u.CPU > largestCPU || u.Memory <= 0 || u.Memory > largestMemory || u.Window < l.minWindow || age < 0 || age > 3*longestSampling) {
-				t.Fatalf("scrape %d of %+v gives %+v", i, r.Node, u)
+			switch {
+			case !ok:
+			case u.CPU < 0 || u.CPU > largestCPU:
+				t.Fatalf("scrape %d of %+v gives an impossible CPU usage: %+v", i, r.Node, u)
+			case u.Memory <= 0 || u.Memory > largestMemory:
+				t.Fatalf("scrape %d of %+v gives an impossible memory usage: %+v", i, r.Node, u)
+			case u.Window < l.minWindow:
+				t.Fatalf("scrape %d of %+v gives a window of %v, want at least %v", i, r.Node, u.Window, l.minWindow)
+			case age < 0 || age > 3*longestSampling:
+				t.Fatalf("scrape %d of %+v gives a usage that is %v old", i, r.Node, age)
 			}
 		}
 	})

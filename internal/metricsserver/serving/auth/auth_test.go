@@ -131,8 +131,11 @@ func TestAuthenticate(t *testing.T) {
 			"Authorization": {"Bearer " + tc.token},
 		}
 		for _, g := range []*Guard{byCluster, byFlags, byCluster} { // the last one hits the cache
-			if who, err := g.authenticate(tc.r); (err != nil) != (tc.want == "") || (err == nil && fmt.Sprint(who) != tc.want) {
-				t.Errorf("%s: got %v, %v; want %s", tc.name, who, err, tc.want)
+			switch who, err := g.authenticate(tc.r); {
+			case (err != nil) != (tc.want == ""):
+				t.Errorf("%s: got the error %v, want one: %t", tc.name, err, tc.want == "")
+			case err == nil && fmt.Sprint(who) != tc.want:
+				t.Errorf("%s: got the user %v, want %s", tc.name, who, tc.want)
 			}
 		}
 	}
