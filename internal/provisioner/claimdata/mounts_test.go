@@ -73,8 +73,13 @@ func TestMissingDisk(t *testing.T) {
 	if err := n.restore(archiveOf(v), Overwrite, v); !isMissingDisk(err) {
 		t.Errorf("a restore: got %v", err)
 	}
-	if got := gate.Problems(allUsed); len(got) != 1 || got[0].Code != health.VolumeDiskMissing || !got[0].IsError() {
-		t.Errorf("got the problems %v", got)
+	switch got := gate.Problems(allUsed); {
+	case len(got) != 1:
+		t.Errorf("got the problems %v, want one", got)
+	case got[0].Code != health.VolumeDiskMissing:
+		t.Errorf("code: got %v, want %v", got[0].Code, health.VolumeDiskMissing)
+	case !got[0].IsError():
+		t.Errorf("the problem is not an error: %v", got[0])
 	}
 
 	testkit.Must(t, New(n.cfg).Takeover(v.Path))
@@ -115,8 +120,13 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			if err := gate.CheckHostDisk(dir); isMissingDisk(err) != waits {
 				t.Errorf("got %v, want to wait: %t", err, waits)
 			}
-			if got := gate.Problems(allUsed); len(got) != 1 || got[0].Field != dir || got[0].IsError() != waits {
-				t.Errorf("got the problems %v", got)
+			switch got := gate.Problems(allUsed); {
+			case len(got) != 1:
+				t.Errorf("got the problems %v, want one", got)
+			case got[0].Field != dir:
+				t.Errorf("field: got %q, want %q", got[0].Field, dir)
+			case got[0].IsError() != waits:
+				t.Errorf("is an error: got %v, want %v", got[0].IsError(), waits)
 			}
 
 			testkit.Must(t, gate.Takeover(dir))

@@ -71,8 +71,13 @@ func TestRestoreUndoesNoProtection(t *testing.T) {
 			}
 			changed := New(n.cfg).UpdateRestored(v.pv, "own", present)
 			_, exported := v.pv.Annotations[AnnExported]
-			if got := v.pv.Spec.PersistentVolumeReclaimPolicy; got != test.want || changed != (got == retain) || exported != test.exported {
-				t.Errorf("got %s, changed: %t, exported: %t", got, changed, exported)
+			switch got := v.pv.Spec.PersistentVolumeReclaimPolicy; {
+			case got != test.want:
+				t.Errorf("reclaim policy: got %v, want %v", got, test.want)
+			case changed != (got == retain):
+				t.Errorf("changed is %t with the policy %s", changed, got)
+			case exported != test.exported:
+				t.Errorf("exported: got %v, want %v", exported, test.exported)
 			}
 		})
 	}
@@ -96,8 +101,13 @@ func TestRelease(t *testing.T) {
 	}
 	contents, err := n.pool().Read()
 	testkit.Must(t, err)
-	if len(contents.Volumes) != 1 || !contents.Volumes[v.dirName()].Kept || n.pool().Owner() != "" {
-		t.Errorf("got %+v of the node %q", contents.Volumes, n.pool().Owner())
+	switch {
+	case len(contents.Volumes) != 1:
+		t.Errorf("got the volumes %+v, want one", contents.Volumes)
+	case !contents.Volumes[v.dirName()].Kept:
+		t.Error("the volume is not marked as kept")
+	case n.pool().Owner() != "":
+		t.Errorf("the pool's owner: got %q, want none", n.pool().Owner())
 	}
 }
 

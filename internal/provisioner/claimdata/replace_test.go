@@ -478,8 +478,13 @@ func TestUnfinishedSwapOfTheLastRelease(t *testing.T) {
 	gate := New(n.cfg)
 	testkit.Must(t, n.checkMount(gate, v))
 	_, omitted, err := n.read(v, SessionConfig{})
-	if problems := gate.Problems(allUsed); err != nil || len(omitted) != 1 || len(problems) != 1 {
-		t.Errorf("got %v, the omissions %v and the problems %v", err, omitted, problems)
+	switch problems := gate.Problems(allUsed); {
+	case err != nil:
+		t.Error(err)
+	case len(omitted) != 1:
+		t.Errorf("got the omissions %v, want one", omitted)
+	case len(problems) != 1:
+		t.Errorf("got the problems %v, want one", problems)
 	}
 	wantFiles(t, v.Path, present)
 

@@ -70,8 +70,15 @@ func TestMissingSubmount(t *testing.T) {
 				}
 			}
 			got := gate.Problems(allUsed)
-			if len(got) != 1 || got[0].IsError() != test.waits || !strings.Contains(got[0].Message, dir+"/films") || !strings.Contains(got[0].Hint, "takeover "+dir+`"`) {
-				t.Errorf("got the problems %v", got)
+			switch {
+			case len(got) != 1:
+				t.Errorf("got the problems %v, want one", got)
+			case got[0].IsError() != test.waits:
+				t.Errorf("is an error: got %v, want %v", got[0].IsError(), test.waits)
+			case !strings.Contains(got[0].Message, dir+"/films"):
+				t.Errorf("the message %q does not name the mount", got[0].Message)
+			case !strings.Contains(got[0].Hint, "takeover "+dir+`"`):
+				t.Errorf("the hint %q does not have the command", got[0].Hint)
 			}
 			if records, err := gate.Mounts(); err != nil || len(records) > 0 {
 				t.Errorf("a backup gets the records %v, %v", records, err)

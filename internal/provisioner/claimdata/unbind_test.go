@@ -53,8 +53,13 @@ func unbound(t *testing.T, claim *corev1ac.PersistentVolumeClaimApplyConfigurati
 func TestUnbindReplacesClaim(t *testing.T) {
 	claims := unbound(t, chartClaim("1"), "stale").CoreV1().PersistentVolumeClaims("default")
 	got, err := claims.Get(t.Context(), "app-data", metav1.GetOptions{})
-	if err != nil || got.Spec.VolumeName != "" || !maps.Equal(got.Annotations, chartClaim("1").Annotations) {
-		t.Fatalf("got %+v, %v; want the claim as the chart created it", got, err)
+	switch {
+	case err != nil:
+		t.Fatal(err)
+	case got.Spec.VolumeName != "":
+		t.Fatalf("volume name: got %q, want none", got.Spec.VolumeName)
+	case !maps.Equal(got.Annotations, chartClaim("1").Annotations):
+		t.Fatalf("got the annotations %v, want those that the chart created", got.Annotations)
 	}
 	if _, err := claims.Apply(t.Context(), chartClaim("2"), metav1.ApplyOptions{FieldManager: "helm"}); err != nil {
 		t.Errorf("the chart's next version: %v", err)

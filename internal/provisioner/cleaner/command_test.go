@@ -43,8 +43,9 @@ func TestCommand(t *testing.T) {
 				disktest.Link(t, soiled(t).Path, path)
 			}
 			report, err := newCleaner().Clean(t.Context(), request(t, path, shell(tc.script)))
-			if report.Verified != tc.want && (err == nil || !strings.Contains(err.Error(), tc.want)) {
-				t.Errorf("got %+v, %v, want %q", report, err, tc.want)
+			failedAsWanted := err != nil && strings.Contains(err.Error(), tc.want)
+			if report.Verified != tc.want && !failedAsWanted {
+				t.Errorf("got the verification %q and the error %v, want %q in one of them", report.Verified, err, tc.want)
 			}
 		})
 	}
@@ -67,8 +68,9 @@ func TestCommandMustLeaveAMountableDevice(t *testing.T) {
 			req := request(t, soiled(t).Path, tc.spec)
 			req.Mounted, req.FSType = true, tc.fsType
 			report, err := newCleaner().Clean(t.Context(), req)
-			if report.Findings.Content != tc.want && (err == nil || !strings.Contains(err.Error(), tc.want)) {
-				t.Errorf("got %+v, %v, want %q", report, err, tc.want)
+			failedAsWanted := err != nil && strings.Contains(err.Error(), tc.want)
+			if report.Findings.Content != tc.want && !failedAsWanted {
+				t.Errorf("got the content %q and the error %v, want %q in one of them", report.Findings.Content, err, tc.want)
 			}
 		})
 	}
@@ -161,8 +163,13 @@ func FuzzOutput(f *testing.F) {
 		out := &output{log: slog.New(slog.DiscardHandler)}
 		_, err := out.Write(append(printed, "\nthe end"...))
 		testkit.Must(t, err)
-		if tail := out.tail(); len(tail) > tailSize || !utf8.ValidString(tail) || !strings.HasSuffix(tail, "the end") {
-			t.Errorf("got %q", tail)
+		switch tail := out.tail(); {
+		case len(tail) > tailSize:
+			t.Errorf("got %d bytes, want at most %d", len(tail), tailSize)
+		case !utf8.ValidString(tail):
+			t.Errorf("%q is not valid UTF-8", tail)
+		case !strings.HasSuffix(tail, "the end"):
+			t.Errorf("%q does not have the end of the output", tail)
 		}
 	})
 }

@@ -126,8 +126,17 @@ func TestZeroOutOfALargeDevice(t *testing.T) {
 			f := &fakeDevice{data: make([]byte, size), ignoresZeroOut: tc.ignores}
 			f.data[size/2+12345] = 1 // where no sample is taken
 			verified, err := f.device(newCleaner()).zeroOut(t.Context(), tc.readBack)
-			if err != nil || verified != tc.verified || f.read != tc.read || !f.blank() || f.unsynced {
-				t.Errorf("got %q, %v after reading %d bytes (blank: %v), want %q after %d", verified, err, f.read, f.blank(), tc.verified, tc.read)
+			switch {
+			case err != nil:
+				t.Error(err)
+			case verified != tc.verified:
+				t.Errorf("verification: got %q, want %q", verified, tc.verified)
+			case f.read != tc.read:
+				t.Errorf("bytes read: got %v, want %v", f.read, tc.read)
+			case !f.blank():
+				t.Error("the device is not blank")
+			case f.unsynced:
+				t.Error("the device was not synced")
 			}
 		})
 	}

@@ -73,8 +73,13 @@ func TestRootIsRestored(t *testing.T) {
 				}
 				var stat unix.Stat_t
 				testkit.Must(t, unix.Stat(dir, &stat))
-				if left, _ := os.ReadDir(dir); len(left) > 0 || stat.Atim.Sec == 1234 || stat.Mtim.Sec == 1234 {
-					t.Errorf("%s: left %v, atime %v, mtime %v", tc.name, left, stat.Atim, stat.Mtim)
+				switch left, _ := os.ReadDir(dir); {
+				case len(left) > 0:
+					t.Errorf("%s: %v is left", tc.name, left)
+				case stat.Atim.Sec == 1234:
+					t.Errorf("%s: the access time was not reset", tc.name)
+				case stat.Mtim.Sec == 1234:
+					t.Errorf("%s: the modification time was not reset", tc.name)
 				}
 			}
 		})

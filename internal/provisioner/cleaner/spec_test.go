@@ -36,8 +36,11 @@ func TestResolve(t *testing.T) {
 		{spec: Spec{Method: Mkfs, FSType: "../x"}, badField: "fsType"},
 	} {
 		got, err := tc.spec.resolve(diskprobe.Block)
-		if (err != nil && !strings.HasPrefix(err.Error(), tc.badField+":")) || (err == nil && !cmp.Equal(got, tc.want)) {
-			t.Errorf("%+v: got %+v, %v, want %+v or an error about %q", tc.spec, got, err, tc.want, tc.badField)
+		if err != nil && !strings.HasPrefix(err.Error(), tc.badField+":") {
+			t.Errorf("%+v: got the error %v, want one only about the field %q", tc.spec, err, tc.badField)
+		}
+		if err == nil && !cmp.Equal(got, tc.want) {
+			t.Errorf("%+v: got %+v, want %+v", tc.spec, got, tc.want)
 		}
 	}
 }

@@ -151,8 +151,11 @@ func (w *wipe) clean(ctx context.Context) (result lifecycle.Cleaning) {
 func (w *wipe) wantFailure(text string) {
 	w.t.Helper()
 	result := w.clean(w.t.Context())
-	if result.Proof != nil || result.Err == nil || !strings.Contains(result.Err.Error(), text) {
-		w.t.Errorf("got the proof %+v and the error %v, want an error with %q", result.Proof, result.Err, text)
+	switch {
+	case result.Proof != nil:
+		w.t.Errorf("proof: got %+v, want none", result.Proof)
+	case result.Err == nil || !strings.Contains(result.Err.Error(), text):
+		w.t.Errorf("got the error %v, want one with %q", result.Err, text)
 	}
 }
 
@@ -184,8 +187,13 @@ func TestClean(t *testing.T) {
 		result := w.clean(t.Context())
 		testkit.Must(t, result.Err)
 		w.wantSecret(w.device, false)
-		if p := result.Proof; p.PVUID != w.pv.UID || p.Job != w.task.Record.Job || p.Verified != cleaner.VerifiedZero {
-			t.Errorf("got the proof %+v", p)
+		switch p := result.Proof; {
+		case p.PVUID != w.pv.UID:
+			t.Errorf("proof: PV UID: got %v, want %v", p.PVUID, w.pv.UID)
+		case p.Job != w.task.Record.Job:
+			t.Errorf("proof: Job: got %v, want %v", p.Job, w.task.Record.Job)
+		case p.Verified != cleaner.VerifiedZero:
+			t.Errorf("proof: verification: got %q, want %q", p.Verified, cleaner.VerifiedZero)
 		}
 		if !w.hasEvent(lifecycle.ReasonWiped) {
 			t.Error("no event reports the wipe")

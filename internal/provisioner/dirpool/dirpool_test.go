@@ -52,8 +52,13 @@ func confirm(p Pool) error {
 
 func TestLife(t *testing.T) {
 	p := Pool(filepath.Join(t.TempDir(), "not", "yet"))
-	if c := read(t, p); c.Initialized || len(c.Volumes) > 0 || c.Filesystem.Size == 0 {
-		t.Errorf("a pool that does not exist: %+v; want none but the filesystem above", c)
+	switch c := read(t, p); {
+	case c.Initialized:
+		t.Error("a pool that does not exist: it counts as initialized")
+	case len(c.Volumes) > 0:
+		t.Errorf("a pool that does not exist: it has the volumes %v", c.Volumes)
+	case c.Filesystem.Size == 0:
+		t.Error("a pool that does not exist: it has no size, want that of the filesystem above")
 	}
 	create(t, p, mib, QuotaNever)
 	want := Volume{Record: Record{Version: 1, Claim: "default/data", Bytes: mib, Pending: true}, Empty: true}
@@ -104,8 +109,11 @@ func TestDamagedRecord(t *testing.T) {
 	p := Pool(t.TempDir())
 	create(t, p, mib, QuotaNever)
 	testkit.Must(t, os.WriteFile(filepath.Join(p.volume(name), recordFile), []byte(`{"version":2,"bytes":1,"pending":true}`), 0o600))
-	if v := read(t, p).Volumes[name]; v.Err == nil || v.Pending || v.Empty {
-		t.Errorf("got %+v; want an error, and nothing that makes it look abandoned", v)
+	switch v := read(t, p).Volumes[name]; {
+	case v.Err == nil:
+		t.Error("a damaged record causes no error")
+	case v.Pending || v.Empty:
+		t.Errorf("got %+v, want neither Pending nor Empty, with which it would look abandoned", v)
 	}
 	testkit.Must(t, p.Discard(name))
 	testkit.Must(t, p.Purge(t.Context(), name))
@@ -203,8 +211,11 @@ func TestDiesAnywhere(t *testing.T) {
 			testkit.Must(t, p.Undelete(name, name, v.Record))
 		}
 		if v := read(t, p).Volumes[name]; v != nil {
-			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || (!v.Pending && len(files) != 2) {
-				t.Fatalf("after %q: %+v with %d files; want a whole volume", result.Steps, v, len(files))
+			switch files, _ := os.ReadDir(p.Path(name)); {
+			case v.Err != nil:
+				t.Fatalf("after %q: the volume is damaged: %v", result.Steps, v.Err)
+			case !v.Pending && len(files) != 2:
+				t.Fatalf("after %q: got %d files, want a whole volume with 2", result.Steps, len(files))
 			}
 			testkit.Must(t, p.Discard(name))
 		}
@@ -232,8 +243,11 @@ func TestCheckClasses(t *testing.T) {
 		"m.a.quota":                   {"a": {HostDir: "/srv", Quota: "true"}},
 		"m.b: its directory overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},
 	} {
-		if err := CheckClasses("m", classes); (err == nil) != (want == "") || (err != nil && !strings.HasPrefix(err.Error(), want)) {
-			t.Errorf("%v: got %v, want %q", classes, err, want)
+		switch err := CheckClasses("m", classes); {
+		case (err == nil) != (want == ""):
+			t.Errorf("%v: got the error %v, want one: %t", classes, err, want != "")
+		case err != nil && !strings.HasPrefix(err.Error(), want):
+			t.Errorf("%v: got the error %v, want one that begins with %q", classes, err, want)
 		}
 	}
 }
@@ -248,8 +262,13 @@ func FuzzRecord(f *testing.F) {
 		var written bytes.Buffer
 		testkit.Must(t, json.NewEncoder(&written).Encode(r))
 		again, err := parseRecord(written.Bytes())
-		if rewritten, _ := json.Marshal(again); err != nil || !bytes.Equal(rewritten, bytes.TrimSpace(written.Bytes())) || r.Bytes <= 0 {
-			t.Errorf("%+v became %+v, %v", r, again, err)
+		switch rewritten, _ := json.Marshal(again); {
+		case err != nil:
+			t.Errorf("parse %+v again: %v", r, err)
+		case !bytes.Equal(rewritten, bytes.TrimSpace(written.Bytes())):
+			t.Errorf("%+v became %+v", r, again)
+		case r.Bytes <= 0:
+			t.Errorf("a record of %d bytes was accepted", r.Bytes)
 		}
 	})
 }

@@ -27,8 +27,13 @@ func TestImage(t *testing.T) {
 	p := imagePool(t)
 	create(t, p, mib, QuotaImage)
 	testkit.Must(t, p.Attach(name))
-	if v := read(t, p).Volumes[name]; v.Err != nil || !v.Empty || !v.Enforced {
-		t.Errorf("got %+v, want an empty volume with a limit", v)
+	switch v := read(t, p).Volumes[name]; {
+	case v.Err != nil:
+		t.Errorf("the volume is damaged: %v", v.Err)
+	case !v.Empty:
+		t.Error("the volume is not empty")
+	case !v.Enforced:
+		t.Error("the volume's limit is not enforced")
 	}
 	first := filepath.Join(p.Path(name), "first")
 	written := fill(t, first)
@@ -96,8 +101,13 @@ func TestImageIsMoved(t *testing.T) {
 	testkit.Must(t, os.WriteFile(filepath.Join(from.Path(name), "file"), nil, 0o600))
 	testkit.Must(t, Node{ID: "a"}.Move(t.Context(), from, to, QuotaAuto, func(string, *Volume) {}))
 	testkit.Must(t, to.Attach(name))
-	if v := read(t, to).Volumes[name]; v.Limit != ImageFile || v.Empty || v.Err != nil {
-		t.Errorf("got %+v, want an image with a file", v)
+	switch v := read(t, to).Volumes[name]; {
+	case v.Limit != ImageFile:
+		t.Errorf("limit: got %v, want %v", v.Limit, ImageFile)
+	case v.Empty:
+		t.Error("the volume has lost its file")
+	case v.Err != nil:
+		t.Errorf("the volume is damaged: %v", v.Err)
 	}
 }
 

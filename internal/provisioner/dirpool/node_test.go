@@ -139,8 +139,14 @@ func TestMove(t *testing.T) {
 		testkit.Must(t, err)
 		testkit.Must(t, unix.Stat(to.Path(name), &dir))
 		testkit.Must(t, unix.Stat(filepath.Join(to.Path(name), "file"), &file))
-		if string(text) != name || dir.Mode&0o777 != 0o750 || file.Nlink != 2 {
-			t.Errorf("%s: got %q, mode %o and %d links", name, text, dir.Mode, file.Nlink)
+		if string(text) != name {
+			t.Errorf("%s: content: got %q, want %q", name, string(text), name)
+		}
+		if dir.Mode&0o777 != 0o750 {
+			t.Errorf("%s: got the mode %o, want 750", name, dir.Mode&0o777)
+		}
+		if file.Nlink != 2 {
+			t.Errorf("%s: links: got %v, want 2", name, file.Nlink)
 		}
 	}
 

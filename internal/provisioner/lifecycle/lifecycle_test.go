@@ -400,14 +400,20 @@ func TestInvariants(t *testing.T) {
 			return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(facts+" ", " "+w+" ") })
 		}
 		f := factsOf(facts)
-		switch action := settle(t, f).Action; {
-		case has("bound", "retained", "recycled", "failed") && action != Rest,
-			has("used", "unsure", "wiping", "shared", "gone", "pod") && action == Create,
-			has("shared", "gone", "available", "pod") && action == Clean,
-			has("released") && has("replaced") && action != Rest,
-			f.PV == nil && has("used", "unsure") && has("retain") && !has("requested") && action != Rest,
-			action == Delete: // nothing here was wiped
-			t.Errorf("%q: %s", facts, action)
+		action := settle(t, f).Action
+		hasData := has("used", "unsure")
+		isRetainedWithoutPV := f.PV == nil && hasData && has("retain")
+		for rule, isBroken := range map[string]bool{
+			"a volume that is claimed, retained or failed rests":       has("bound", "retained", "recycled", "failed") && action != Rest,
+			"only a clean and unused volume is offered":                (hasData || has("wiping", "shared", "gone", "pod")) && action == Create,
+			"a volume that is missing, offered or in use is not wiped": has("shared", "gone", "available", "pod") && action == Clean,
+			"a replaced disk of a released PV rests":                   has("released") && has("replaced") && action != Rest,
+			"retained data is wiped only on request":                   isRetainedWithoutPV && !has("requested") && action != Rest,
+			"no PV is deleted before a wipe":                           action == Delete,
+		} {
+			if isBroken {
+				t.Errorf("%q: got %s, but %s", facts, action, rule)
+			}
 		}
 	}
 }

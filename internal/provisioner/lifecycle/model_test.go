@@ -269,8 +269,13 @@ func TestStaleOfferNeedsNoOperator(t *testing.T) {
 	for _, facts := range []string{"tenant available ours", "tenant available ours terminating"} {
 		f := factsOf(facts)
 		f.History = f.Record
-		if step := Decide(f); step.Code != "" || step.State == StateFailed || (step.Action == Withdraw) != (f.PV.DeletionTimestamp == nil) {
-			t.Errorf("%q: got %+v, want it withdrawn without a problem", facts, step)
+		switch step := Decide(f); {
+		case step.Code != "":
+			t.Errorf("%q: problem code: got %q, want none", facts, step.Code)
+		case step.State == StateFailed:
+			t.Errorf("%q: the volume has failed: %+v", facts, step)
+		case (step.Action == Withdraw) != (f.PV.DeletionTimestamp == nil):
+			t.Errorf("%q: got %s, want a withdrawal unless the PV is terminating", facts, step.Action)
 		}
 	}
 }

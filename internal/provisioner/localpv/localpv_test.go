@@ -80,8 +80,12 @@ func TestOwnership(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	pv := New(node("a", "h", "1"), &settings.Settings{UseAlphaAPI: true, UseNodeNameOnly: true}, &storagev1.StorageClass{}, diskprobe.Entry{})
-	if pv.Annotations[AnnProvisionedBy] != "local-volume-provisioner-a" || pv.Spec.NodeAffinity == nil ||
-		!strings.HasPrefix(pv.Annotations[AnnAlphaAffinity], `{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":`) {
-		t.Errorf("got %v", pv)
+	switch {
+	case pv.Annotations[AnnProvisionedBy] != "local-volume-provisioner-a":
+		t.Errorf("provisioner: got %q, want local-volume-provisioner-a", pv.Annotations[AnnProvisionedBy])
+	case pv.Spec.NodeAffinity == nil:
+		t.Error("the PV has no node affinity")
+	case !strings.HasPrefix(pv.Annotations[AnnAlphaAffinity], `{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":`):
+		t.Errorf("got the alpha annotation %q, want a required affinity", pv.Annotations[AnnAlphaAffinity])
 	}
 }

@@ -108,8 +108,14 @@ func TestRecovery(t *testing.T) {
 
 				contents, err := class.Pool().Read()
 				testkit.Must(t, err)
-				if dir := contents.Volumes["pvc-data_default_data"]; tc.wantErr == "" && (dir == nil || dir.Kept || dir.Claim != "default/data") {
-					t.Errorf("got %+v, want a confirmed volume with a readable name", dir)
+				switch dir := contents.Volumes["pvc-data_default_data"]; {
+				case tc.wantErr != "":
+				case dir == nil:
+					t.Errorf("got the volumes %v, want one with a readable name", contents.Volumes)
+				case dir.Kept:
+					t.Error("the volume is still marked as kept, want it confirmed")
+				case dir.Claim != "default/data":
+					t.Errorf("claim: got %q, want default/data", dir.Claim)
 				}
 			})
 		})

@@ -76,8 +76,13 @@ func TestNoDeletionWhileInUse(t *testing.T) {
 				writeMarker(t, dir+"/sub", "data")
 				stop := use(t, n, dir)
 				n.release(t, "data")
-				if got := n.entry("data"); got.State != lifecycle.StateReleased || !strings.Contains(got.Reason, "in use") || readMarker(dir+"/sub") == "" {
-					t.Errorf("while in use: got %+v, want the data retained", got)
+				switch got := n.entry("data"); {
+				case got.State != lifecycle.StateReleased:
+					t.Errorf("while in use: state: got %v, want %v", got.State, lifecycle.StateReleased)
+				case !strings.Contains(got.Reason, "in use"):
+					t.Errorf("while in use: the reason %q does not say so", got.Reason)
+				case readMarker(dir+"/sub") == "":
+					t.Error("while in use: the data is gone")
 				}
 				stop()
 				time.Sleep(syncPeriod)
@@ -129,8 +134,11 @@ func TestVolumeThatFillsTheDisk(t *testing.T) {
 			testkit.Must(t, err)
 			time.Sleep(step.wait)
 			settle()
-			if got := n.entry("large").Warning; (got == "") != (step.want == "") || !strings.Contains(got, step.want) || n.entry("small").Warning != "" {
-				t.Errorf("with %d bytes: got %+v, want the warning %q", step.size, n.Entries(), step.want)
+			switch got := n.entry("large").Warning; {
+			case (got == "") != (step.want == "") || !strings.Contains(got, step.want):
+				t.Errorf("with %d bytes: got the warning %q, want %q", step.size, got, step.want)
+			case n.entry("small").Warning != "":
+				t.Errorf("with %d bytes: the small volume's warning: got %q, want none", step.size, n.entry("small").Warning)
 			}
 		}
 

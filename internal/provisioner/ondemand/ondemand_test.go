@@ -163,8 +163,13 @@ func testWithdrawal(f *fixture) {
 	f.awaitCapacities()
 
 	a.cfg.PodName, a.cfg.PodUID = "provisioner", "1"
-	if owners := a.newCapacity(&corev1.Node{}, f.class, 0).OwnerReferences; len(owners) != 1 || owners[0].Kind != "Pod" || owners[0].UID != "1" {
-		f.t.Errorf("got owners %+v, want only the pod", owners)
+	switch owners := a.newCapacity(&corev1.Node{}, f.class, 0).OwnerReferences; {
+	case len(owners) != 1:
+		f.t.Errorf("got the owners %+v, want only the pod", owners)
+	case owners[0].Kind != "Pod":
+		f.t.Errorf("the owner's kind: got %q, want Pod", owners[0].Kind)
+	case owners[0].UID != "1":
+		f.t.Errorf("the owner's UID: got %q, want 1", owners[0].UID)
 	}
 }
 

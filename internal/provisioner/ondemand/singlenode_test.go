@@ -100,8 +100,11 @@ func TestUnservedClasses(t *testing.T) {
 		time.Sleep(3 * syncPeriod)
 		for class, text := range want {
 			got := n.entry("of-" + class)
-			if failed := got.State == lifecycle.StateFailed && strings.Contains(got.Reason, "aliases"); failed != (text != "") || !strings.Contains(got.Reason, text) {
-				t.Errorf("class %q: got %+v, want %q", class, got, text)
+			switch failed := got.State == lifecycle.StateFailed && strings.Contains(got.Reason, "aliases"); {
+			case failed != (text != ""):
+				t.Errorf("class %q: got %+v, want a failure about aliases: %t", class, got, text != "")
+			case !strings.Contains(got.Reason, text):
+				t.Errorf("class %q: got the reason %q, want one with %q", class, got.Reason, text)
 			}
 		}
 		if got := len(n.events.Events); got != 2 {

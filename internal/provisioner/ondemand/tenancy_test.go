@@ -84,8 +84,13 @@ func TestDataFollowsTheName(t *testing.T) {
 					return nil
 				}))
 				startSingleNode(t, class, assignedClaim("data", "2Mi")).check(t, tc.marker, "")
-				if contents, err := class.Pool().Read(); err != nil || len(contents.Volumes) != tc.left || len(contents.Deleted) > 0 {
-					t.Errorf("got %+v, %v; want %d volumes", contents, err, tc.left)
+				switch contents, err := class.Pool().Read(); {
+				case err != nil:
+					t.Error(err)
+				case len(contents.Volumes) != tc.left:
+					t.Errorf("got the volumes %v, want %d", contents.Volumes, tc.left)
+				case len(contents.Deleted) > 0:
+					t.Errorf("the trash has %v, want nothing", contents.Deleted)
 				}
 			})
 		})
@@ -209,8 +214,13 @@ func TestTrashExpires(t *testing.T) {
 		n.deleteWithData(t, "data", "data")
 		n.deleteWithData(t, "wiped", "wiped")
 		got := n.purging()
-		if len(got) != 2 || got[0].Owner != "default/data" || readMarker(got[0].Path) != "data" {
+		switch {
+		case len(got) != 2:
 			t.Fatalf("got %+v, want both volumes in the trash", n.Entries())
+		case got[0].Owner != "default/data":
+			t.Fatalf("the first owner: got %q, want default/data", got[0].Owner)
+		case readMarker(got[0].Path) != "data":
+			t.Fatalf("its data: got %q, want data", readMarker(got[0].Path))
 		}
 		testkit.Must(t, n.Wipe(t.Context(), got[1].Path))
 		if settle(); len(n.purging()) != 1 {

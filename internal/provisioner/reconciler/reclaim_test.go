@@ -77,8 +77,14 @@ func TestRootDirectoryIsReset(t *testing.T) {
 		var stat unix.Stat_t
 		testkit.Must(t, unix.Stat(dir, &stat))
 		_, err := unix.Getxattr(dir, "trusted.note", nil)
-		if stat.Uid != 1000 || stat.Gid != 1000 || stat.Mode&0o7777 != 0o750 || !errors.Is(err, unix.ENODATA) {
-			t.Errorf("retained %t: got the owner %d:%d and the mode %o; the attribute: %v", retained, stat.Uid, stat.Gid, stat.Mode, err)
+		if stat.Uid != 1000 || stat.Gid != 1000 {
+			t.Errorf("retained %t: got the owner %d:%d, want 1000:1000", retained, stat.Uid, stat.Gid)
+		}
+		if stat.Mode&0o7777 != 0o750 {
+			t.Errorf("retained %t: got the mode %o, want 750", retained, stat.Mode&0o7777)
+		}
+		if !errors.Is(err, unix.ENODATA) {
+			t.Errorf("retained %t: reading the attribute: got %v, want ENODATA", retained, err)
 		}
 	}
 }

@@ -56,8 +56,11 @@ func TestRun(t *testing.T) {
 			if len(pvs) > 1 {
 				t.Fatalf("the disk has %d PVs", len(pvs))
 			}
-			if len(pvs) == 0 || pvs[0].UID == earlier.UID || !n.r.Settled(n.cache.Scan().Settings) {
-				return fmt.Errorf("the entries are %+v", n.r.Entries())
+			switch {
+			case len(pvs) == 0 || pvs[0].UID == earlier.UID:
+				return fmt.Errorf("the disk has no new PV; the entries are %+v", n.r.Entries())
+			case !n.r.Settled(n.cache.Scan().Settings):
+				return fmt.Errorf("the reconciler has not settled; the entries are %+v", n.r.Entries())
 			}
 			pv = pvs[0]
 			return n.r.Ready()

@@ -74,8 +74,13 @@ func (n *testNode) awaitOffer(entry string, earlier ...*v1.PersistentVolume) (pv
 	n.t.Helper()
 	n.await(entry+" is offered", func() error {
 		pv = n.pv(entry)
-		if pv == nil || !localpv.Unbound(pv) || slices.ContainsFunc(earlier, func(old *v1.PersistentVolume) bool { return old.UID == pv.UID }) {
-			return fmt.Errorf("the entries are %+v", n.r.Entries())
+		switch {
+		case pv == nil:
+			return fmt.Errorf("there is no PV; the entries are %+v", n.r.Entries())
+		case !localpv.Unbound(pv):
+			return fmt.Errorf("the PV is bound; the entries are %+v", n.r.Entries())
+		case slices.ContainsFunc(earlier, func(old *v1.PersistentVolume) bool { return old.UID == pv.UID }):
+			return fmt.Errorf("the PV is an earlier one; the entries are %+v", n.r.Entries())
 		}
 		return n.checkState(entry, lifecycle.StateOffered, "")
 	})

@@ -10,8 +10,13 @@ import (
 func TestSettingsAsSaved(t *testing.T) {
 	for form, text := range testkit.Pasted("fast:\n  mountDir: /mnt/fast\n  hostDir: /mnt/fast\n") {
 		got, warnings, err := Parse(map[string]string{"storageClassMap": text})
-		if err != nil || len(warnings) > 0 || got.StorageClassMap["fast"].HostDir != "/mnt/fast" {
-			t.Errorf("%s: got %v, %q, %v", form, got, warnings, err)
+		switch {
+		case err != nil:
+			t.Errorf("%s: %v", form, err)
+		case len(warnings) > 0:
+			t.Errorf("%s: got the warnings %q, want none", form, warnings)
+		case got.StorageClassMap["fast"].HostDir != "/mnt/fast":
+			t.Errorf("%s: hostDir: got %q, want /mnt/fast", form, got.StorageClassMap["fast"].HostDir)
 		}
 	}
 }

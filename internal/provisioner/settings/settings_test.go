@@ -185,8 +185,13 @@ func TestLoadDuringAnUpdate(t *testing.T) {
 	if err := os.Symlink("..data/labelsForPV", "labelsForPV"); err != nil {
 		t.Fatal(err)
 	}
-	if s, warnings, err := Load("."); err != nil || warnings != nil || !s.SetPVOwnerRef {
-		t.Errorf("got %+v, %v, %v", s, warnings, err)
+	switch s, warnings, err := Load("."); {
+	case err != nil:
+		t.Error(err)
+	case warnings != nil:
+		t.Errorf("warnings: got %+v, want none", warnings)
+	case !s.SetPVOwnerRef:
+		t.Error("setPVOwnerRef was not read")
 	}
 }
 

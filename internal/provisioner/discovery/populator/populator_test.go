@@ -90,8 +90,13 @@ func TestWatch(t *testing.T) {
 			t.Helper()
 			time.Sleep(time.Minute)
 			live, deleted := p.cfg.Cache.PVsAt("/disk")
-			if got := <-versions; got != wantVersion || len(live) != wantLive || len(deleted) != wantDeleted {
-				t.Errorf("from %q with %d PVs and %d deleted, want %q, %d, %d", got, len(live), len(deleted), wantVersion, wantLive, wantDeleted)
+			switch got := <-versions; {
+			case got != wantVersion:
+				t.Errorf("the version of the watch: got %q, want %q", got, wantVersion)
+			case len(live) != wantLive:
+				t.Errorf("live PVs: got %v, want %v", len(live), wantLive)
+			case len(deleted) != wantDeleted:
+				t.Errorf("deleted PVs: got %v, want %v", len(deleted), wantDeleted)
 			}
 			return <-watches
 		}

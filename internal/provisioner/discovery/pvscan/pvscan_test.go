@@ -35,8 +35,11 @@ func TestScansAreShared(t *testing.T) {
 		call := func(since time.Time, wantErr error) {
 			callers.Go(func() {
 				found, err := shared.Since(t.Context(), since)
-				if !errors.Is(err, wantErr) || (err == nil && len(found) != 1) {
-					t.Errorf("got %d PVs and the error %v, want the error %v", len(found), err, wantErr)
+				if !errors.Is(err, wantErr) {
+					t.Errorf("got the error %v, want %v", err, wantErr)
+				}
+				if err == nil && len(found) != 1 {
+					t.Errorf("got %d PVs, want one", len(found))
 				}
 			})
 			synctest.Wait()

@@ -35,8 +35,13 @@ func TestReload(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 			want, _, _ := settings.Parse(data)
-			if c, w := changes.Swap(0), warnings.Swap(0); c != wantChanges || w != wantWarnings || !reflect.DeepEqual(r.Settings(), want) {
-				t.Errorf("%s: %s: %d changes, %d warnings, %+v", key, text, c, w, r.Settings())
+			switch c, w := changes.Swap(0), warnings.Swap(0); {
+			case c != wantChanges:
+				t.Errorf("%s: %s: changes: got %v, want %v", key, text, c, wantChanges)
+			case w != wantWarnings:
+				t.Errorf("%s: %s: warnings: got %v, want %v", key, text, w, wantWarnings)
+			case !reflect.DeepEqual(r.Settings(), want):
+				t.Errorf("%s: %s: got the settings %+v, want %+v", key, text, r.Settings(), want)
 			}
 			if got := r.Problems(); len(got) != int(wantWarnings) {
 				t.Errorf("%s: %s: got the problems %q, want %d", key, text, got, wantWarnings)

@@ -112,8 +112,13 @@ func (w *fixture) within(d time.Duration, want ...string) {
 			got = append(got, a.GetVerb()+" "+a.GetResource().Resource)
 		}
 		if deletion, ok := a.(clienttesting.DeleteAction); ok {
-			if p := deletion.GetDeleteOptions().Preconditions; p == nil || *p.UID == "" || *p.ResourceVersion == "" {
-				w.t.Errorf("%s is deleted with preconditions %v", deletion.GetName(), p)
+			switch p := deletion.GetDeleteOptions().Preconditions; {
+			case p == nil:
+				w.t.Errorf("deletion of %s: it has no preconditions", deletion.GetName())
+			case *p.UID == "":
+				w.t.Errorf("deletion of %s: it does not depend on the UID", deletion.GetName())
+			case *p.ResourceVersion == "":
+				w.t.Errorf("deletion of %s: it does not depend on the resource version", deletion.GetName())
 			}
 		}
 	}

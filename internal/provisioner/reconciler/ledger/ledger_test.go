@@ -91,8 +91,13 @@ func FuzzDecode(f *testing.F) {
 		}
 		data, err = json.Marshal(s)
 		testkit.Must(t, err)
-		if again, err := decode(data); err != nil || again.Phase != s.Phase || again.Identity != s.Identity {
-			t.Errorf("%+v came back as %+v, %v", s, again, err)
+		switch again, err := decode(data); {
+		case err != nil:
+			t.Errorf("decode %+v again: %v", s, err)
+		case again.Phase != s.Phase:
+			t.Errorf("phase: got %v, want %v", again.Phase, s.Phase)
+		case again.Identity != s.Identity:
+			t.Errorf("identity: got %v, want %v", again.Identity, s.Identity)
 		}
 	})
 }

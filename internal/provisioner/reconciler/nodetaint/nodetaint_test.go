@@ -45,8 +45,13 @@ func TestRemover(t *testing.T) {
 			reloaded.Notify()
 			time.Sleep(time.Minute)
 			node, err := nodes.Get(t.Context(), "n", metav1.GetOptions{})
-			if err != nil || len(node.Spec.Taints) != wantTaints || int(updates.Load()) != wantUpdates {
-				t.Fatalf("%s: %v after %d updates, %v", name, node.Spec.Taints, updates.Load(), err)
+			switch {
+			case err != nil:
+				t.Fatalf("%s: %v", name, err)
+			case len(node.Spec.Taints) != wantTaints:
+				t.Fatalf("%s: got the taints %v, want %d", name, node.Spec.Taints, wantTaints)
+			case int(updates.Load()) != wantUpdates:
+				t.Fatalf("%s: updates: got %v, want %v", name, int(updates.Load()), wantUpdates)
 			}
 		}
 		step("off", "ours", false, true, 3, 0)
