@@ -142,23 +142,14 @@ func (n *Node) burstableScore(request int64) int64 {
 }
 
 // spareRequest returns each container's share, in bytes, of the memory that the pod requests beyond
-// the sum of its containers' requests.
+// its containers' requests. As upstream, each init container has a share too.
 func spareRequest(pod *v1.Pod) int64 {
 	if !resourcehelper.IsPodLevelRequestsSet(pod) {
 		return 0
 	}
-	var sum int64
-	count := int64(len(pod.Spec.Containers))
-	for i := range pod.Spec.Containers {
-		sum += pod.Spec.Containers[i].Resources.Requests.Memory().Value()
-	}
-	for i := range pod.Spec.InitContainers {
-		if c := &pod.Spec.InitContainers[i]; IsSidecar(c) {
-			sum += c.Resources.Requests.Memory().Value()
-			count++
-		}
-	}
-	return max(0, pod.Spec.Resources.Requests.Memory().Value()-sum) / count
+	total := resourcehelper.AggregateContainerRequests(pod, resourcehelper.PodResourcesOptions{})
+	spare := max(0, pod.Spec.Resources.Requests.Memory().Value()-total.Memory().Value())
+	return spare / int64(len(pod.Spec.InitContainers)+len(pod.Spec.Containers))
 }
 
 // hugepages returns the limits of the page sizes that the container specifies.
