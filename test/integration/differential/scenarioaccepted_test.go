@@ -97,6 +97,16 @@ var accepted = []acceptedDifference{
 		line:   re(`^status\.(podIP|\w+Statuses\[\w+\]\.(volumeMounts|user)).*, upstream <nil>$`), story: re(finished),
 	},
 	{
+		reason: "upstream can remove the log of a deleted pod before it reads a termination message from it again",
+		line:   re(`(?s)\.terminated\.message: .*, upstream Error on reading termination message from logs: .*no such file`), story: re(`step: delete`),
+	},
+	{
+		reason:  "upstream can collect a stopped container while its successor starts, and then reports the run before it",
+		line:    re(`^status\.containerStatuses\[main\]\.lastState\.terminated\.exitCode: Holdfast has (0|143), upstream 1$`),
+		story:   re(`(?s)step: exit main with 1.*step: kill the sandbox`),
+		implies: re(`^status\.containerStatuses\[main\]\.lastState\.terminated\.(reason|message)`),
+	},
+	{
 		reason: "upstream forgets the last run of an init container with its sandbox",
 		line:   re(`^status\.initContainerStatuses\[\w+\]\.(restartCount: Holdfast has [1-9]|lastState)`), story: re(`step: kill the sandbox`),
 	},

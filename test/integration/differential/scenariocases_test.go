@@ -91,6 +91,7 @@ func fixedScenarios() []scenario {
 
 		// Resources.
 		{name: "unlisted-resource", specs: []string{inMain("resources: {limits: {example.com/licence: 1}}")}},
+		{name: "pod-request-with-init", specs: []string{"resources: {limits: {memory: 500Mi}}", `initContainers: [{name: init, env: [{name: PLAN, value: "0"}]}]`}},
 		{name: "too-large", specs: []string{inMain("resources: {requests: {memory: 9Ti}}")}},
 		{
 			name: "layer-limit", specs: []string{setting("ON_TERM", "1"), inMain("resources: {limits: {ephemeral-storage: 2Mi}}")},

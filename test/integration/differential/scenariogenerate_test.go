@@ -93,7 +93,8 @@ func lifecycleFeatures() []feature {
 		{"message from the log", .3, nil, specs(inMain("terminationMessagePolicy: FallbackToLogsOnError"))},
 		{"readiness", .3, nil, withSteps([]step{removeFile("ready")},
 			inMain("readinessProbe: "+readyProbe), inMain("readinessProbe: "+httpProbe+", ports: [{name: web, containerPort: 8080}], env: [{name: SERVE, value: x}]"))},
-		{"liveness", .25, nil, withSteps([]step{removeFile("main.alive")}, inMain("livenessProbe: "+aliveProbe))},
+		// After a failed probe, upstream can stop the sandbox of a container that a rule restarts, and start neither again.
+		{"liveness", .25, []string{"rules"}, withSteps([]step{removeFile("main.alive")}, inMain("livenessProbe: "+aliveProbe))},
 		{"postStart", .2, []string{"crash"}, specs(inMain("lifecycle: {"+hook("postStart", "true")+"}"), inMain("lifecycle: {postStart: {sleep: {seconds: 1}}}"))},
 		{"preStop", .25, []string{"slow stop", "rules"}, specs(
 			inMain("lifecycle: {"+hook("preStop", "true")+"}"), inMain("lifecycle: {"+hook("preStop", "exit 3")+"}"), inMain("lifecycle: {preStop: {sleep: {seconds: 1}}}"))},
@@ -113,7 +114,7 @@ func processFeatures() []feature {
 		}, inMain(burstable))},
 		{"resources", .3, []string{"resizable"}, specs(
 			inMain(burstable), inMain("resources: {requests: {cpu: 15500u, memory: 20M}}"), inMain("resources: {limits: {memory: 100M}}"))},
-		{"pod resources", .08, []string{"static"}, specs("resources: {limits: {memory: 500Mi}}", "resources: {requests: {memory: 300Mi}, limits: {memory: 600Mi}}")},
+		{"pod resources", .08, []string{"static", "resizable"}, specs("resources: {limits: {memory: 500Mi}}", "resources: {requests: {memory: 300Mi}, limits: {memory: 600Mi}}")},
 		{"pod security", .4, nil, specs(
 			"securityContext: {fsGroup: 2000}", "securityContext: {fsGroup: 2000, runAsUser: 1000, fsGroupChangePolicy: OnRootMismatch}",
 			"securityContext: {runAsUser: 4321, runAsGroup: 3000, supplementalGroups: [7, 2000]}",
