@@ -32,12 +32,13 @@ func newBackupScheduler(env *environment) (*offsite.Scheduler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("backups.schedule: %w", err)
 	}
-	return offsite.NewScheduler(offsite.SchedulerConfig{
+	scheduler := offsite.NewScheduler(offsite.SchedulerConfig{
 		Instance:   env.in,
 		Repository: settings.Repository,
 		Schedule:   schedule,
 		Log:        env.logger("backups"),
-	}), nil
+	})
+	return scheduler, env.metrics.Register(scheduler.Gauge())
 }
 
 // backupProblems returns the problems of the scheduled backups, or the warning that there are none.
