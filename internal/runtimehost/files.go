@@ -88,8 +88,7 @@ func (c Config) checkBinaries() error {
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("the bundled runtime in %s lacks %s: build it again (make build), or set HOLDFAST_RUNTIME_DIR",
-			c.RuntimeDir, strings.Join(missing, ", "))
+		return fmt.Errorf("the bundled runtime in %s lacks %s: %s", c.RuntimeDir, strings.Join(missing, ", "), RuntimeRemedy())
 	}
 	return nil
 }

@@ -194,6 +194,24 @@ func TestFindRuntimeDir(t *testing.T) {
 	}
 }
 
+func TestRuntimeRemedy(t *testing.T) {
+	checkout := t.TempDir()
+	if err := os.CopyFS(checkout, fstest.MapFS{"runtime/build.sh": {}}); err != nil {
+		t.Fatal(err)
+	}
+	const reinstall = "reinstall Holdfast, or set HOLDFAST_RUNTIME_DIR to the runtime's directory"
+	for exe, want := range map[string]string{
+		checkout + "/bin/holdfast":     `run "make runtime" in ` + checkout,
+		checkout + "/holdfast":         `run "make runtime" in ` + checkout + ", and set HOLDFAST_RUNTIME_DIR to " + checkout + "/bin/runtime",
+		checkout + "/usr/bin/holdfast": reinstall,
+		"":                             reinstall,
+	} {
+		if got := runtimeRemedy(exe); got != want {
+			t.Errorf("%q: got %q, want %q", exe, got, want)
+		}
+	}
+}
+
 func TestBundledImages(t *testing.T) {
 	images, err := bundledImages(fstest.MapFS{"pause": {Data: []byte("/pause")}, "demo": {Data: []byte("/demo")}})
 	if err != nil {

@@ -33,8 +33,31 @@ func FindRuntimeDir() (string, error) {
 			return dir, nil
 		}
 	}
-	return "", fmt.Errorf("no bundled container runtime in %s: set HOLDFAST_RUNTIME_DIR to its directory, or use an external runtime with --container-runtime-endpoint",
-		strings.Join(candidates, " or "))
+	return "", fmt.Errorf("no bundled container runtime in %s: %s, or use an external runtime with --container-runtime-endpoint",
+		strings.Join(candidates, " or "), runtimeRemedy(exe))
+}
+
+// RuntimeRemedy returns the remedy for a bundled runtime that is missing or incomplete.
+func RuntimeRemedy() string {
+	exe, _ := os.Executable() // An unknown path gets the remedy of an installed binary.
+	return runtimeRemedy(exe)
+}
+
+// runtimeRemedy is RuntimeRemedy for the binary at exe. It names make only for a binary in a checkout.
+func runtimeRemedy(exe string) string {
+	dir := filepath.Dir(exe)
+	isCheckout := func(dir string) bool {
+		_, err := os.Stat(filepath.Join(dir, "runtime", "build.sh"))
+		return filepath.IsAbs(dir) && err == nil
+	}
+	switch parent := filepath.Dir(dir); {
+	case filepath.Base(dir) == "bin" && isCheckout(parent):
+		return `run "make runtime" in ` + parent
+	case isCheckout(dir): // "go build" puts the binary there.
+		return fmt.Sprintf(`run "make runtime" in %s, and set HOLDFAST_RUNTIME_DIR to %s`, dir, filepath.Join(dir, "bin", "runtime"))
+	default:
+		return "reinstall Holdfast, or set HOLDFAST_RUNTIME_DIR to the runtime's directory"
+	}
 }
 
 // runtimeDirs returns the directories that may contain the runtime of the binary at exe, best first.

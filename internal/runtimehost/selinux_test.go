@@ -10,13 +10,18 @@ import (
 func TestSELinux(t *testing.T) {
 	const enforce, policy = "sys/fs/selinux/enforce", "usr/share/containers/selinux/contexts"
 	for name, tt := range map[string]struct {
-		root           fstest.MapFS
-		enabled, warns bool
+		root                     fstest.MapFS
+		enabled, warns, enforces bool
 	}{
 		"disabled":            {root: fstest.MapFS{policy: {}}},
-		"no container policy": {root: fstest.MapFS{enforce: {}}, warns: true},
-		"enabled":             {root: fstest.MapFS{enforce: {}, policy: {}}, enabled: true},
+		"no container policy": {root: fstest.MapFS{enforce: {Data: []byte("1")}}, warns: true},
+		"permissive":          {root: fstest.MapFS{enforce: {Data: []byte("0")}, policy: {}}, enabled: true},
+		"enforcing":           {root: fstest.MapFS{enforce: {Data: []byte("1")}, policy: {}}, enabled: true, enforces: true},
 	} {
+		if got := EnforcesSELinux(tt.root); got != tt.enforces {
+			t.Errorf("%s: enforces %v, want %v", name, got, tt.enforces)
+		}
+
 		var log strings.Builder
 		cfg := sampleConfig()
 		cfg.selinux = confinesWithSELinux(tt.root, slog.New(slog.NewTextHandler(&log, nil)))

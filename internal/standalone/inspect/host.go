@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"os"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
@@ -41,6 +42,8 @@ func HostConfig(cfg nodeconfig.Config) doctor.Config {
 		KubeletPort: *cfg.KubeletPort,
 
 		HasScheduledBackups: cfg.Backups.IsSet(),
+		RuntimeRemedy:       runtimehost.RuntimeRemedy(),
+		EnforcesSELinux:     runtimehost.EnforcesSELinux(os.DirFS("/")),
 	}
 	for _, h := range cfg.RuntimeHandlers {
 		c.Handlers = append(c.Handlers, doctor.Program{Name: h.Name, Path: cmp.Or(h.Binary, h.Shim)})

@@ -11,8 +11,8 @@ import (
 // checks run in this order, hard requirements first. A check returns the zero Finding if it does not apply
 // to the host.
 var checks = []func(Host) Finding{
-	root, enclosure, kernel, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
-	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, userNamespaces, fuse,
+	root, enclosure, kernel, pageSize, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
+	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, seLinux, userNamespaces, fuse,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
 
@@ -101,9 +101,8 @@ func programs(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{}
 	}
-	const remedy = `build them ("make runtime"), or set HOLDFAST_RUNTIME_DIR to their directory`
 	if h.RuntimeDir == "" {
-		return Finding{"runtime", Error, fmt.Sprint(h.RuntimeErr), "containerd, runc and the CNI plugins run the pods", remedy}
+		return Finding{"runtime", Error, fmt.Sprint(h.RuntimeErr), "containerd, runc and the CNI plugins run the pods", h.RuntimeRemedy}
 	}
 	var broken []string
 	version := ""
@@ -116,7 +115,7 @@ func programs(h Host) Finding {
 		}
 	}
 	if len(broken) > 0 {
-		return Finding{"runtime", Error, fmt.Sprintf("in %s: %s", h.RuntimeDir, strings.Join(broken, "; ")), "they run the pods", remedy}
+		return Finding{"runtime", Error, fmt.Sprintf("in %s: %s", h.RuntimeDir, strings.Join(broken, "; ")), "they run the pods", h.RuntimeRemedy}
 	}
 	return ok("runtime", "%s: %s", h.RuntimeDir, version)
 }

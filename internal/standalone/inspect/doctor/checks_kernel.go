@@ -124,6 +124,19 @@ func appArmor(h Host) Finding {
 	return Finding{"apparmor", Note, "off", unconfined, ""}
 }
 
+// seLinux is only a note, because a warning would stay in the status of a node whose directories have the label.
+// An external runtime has its own setting, which containerd leaves off by default.
+func seLinux(h Host) Finding {
+	if !h.EnforcesSELinux || h.Endpoint != "" {
+		return Finding{}
+	}
+	return Finding{
+		"selinux", Note, "enforcing: a hostPath needs the label container_file_t",
+		`the node does not relabel host directories, so a confined pod gets "Permission denied"`,
+		`run "chcon -R -t container_file_t DIR" on a directory that only pods use, or give the pod seLinuxOptions: {type: spc_t}`,
+	}
+}
+
 func userNamespaces(h Host) Finding {
 	if h.UserNamespaces > 0 {
 		return ok("user-namespaces", "%d at most", h.UserNamespaces)

@@ -40,6 +40,10 @@ type Config struct {
 	// empty and RuntimeErr says why.
 	RuntimeDir string
 	RuntimeErr error
+	// RuntimeRemedy says how to get the binaries that are missing.
+	RuntimeRemedy string
+	// EnforcesSELinux is whether SELinux would confine the containers of the private containerd, in enforcing mode.
+	EnforcesSELinux bool
 	// Programs are the binaries that RuntimeDir must contain.
 	Programs []string
 	// Endpoint is the socket of an external runtime, which is used instead of RuntimeDir. It is empty if

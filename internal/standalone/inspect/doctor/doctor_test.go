@@ -21,7 +21,8 @@ import (
 // healthyHost is a Debian host with cgroup v2 and no findings.
 func healthyHost() Host {
 	return Host{
-		Config:       Config{RuntimeDir: "/usr/libexec/holdfast"},
+		Config:       Config{RuntimeDir: "/usr/libexec/holdfast", RuntimeRemedy: "reinstall Holdfast"},
+		Kernel:       Kernel{PageSize: 4 << 10},
 		Capabilities: 1<<41 - 1,
 		Programs:     []Program{{Name: "containerd", Version: "containerd v2.4.2"}, {Name: "cni/bridge"}},
 		Cgroups:      Cgroups{V2: strings.Fields("cpuset cpu io memory hugetlb pids"), V2Only: true, V2Mounted: true, Known: true},
@@ -40,6 +41,15 @@ func TestHealthyHost(t *testing.T) {
 	for _, f := range Evaluate(healthyHost()) {
 		if f.Level != OK {
 			t.Errorf("%+v", f)
+		}
+	}
+}
+
+func TestRemedyOfLargePages(t *testing.T) {
+	for release, want := range map[string]bool{"6.12.47+rpt-rpi-2712": true, "6.12.0-55.el10.aarch64+64k": false} {
+		remedy := pageSize(Host{Kernel: Kernel{Release: release, PageSize: 16 << 10}}).Remedy
+		if got := strings.Contains(remedy, "kernel8.img"); got != want {
+			t.Errorf("%s: got the remedy %q", release, remedy)
 		}
 	}
 }
@@ -104,6 +114,9 @@ func TestEvaluate(t *testing.T) {
 		{"no seccomp", func(h *Host) { h.Seccomp = false }, "seccomp", Warning, "seccomp"},
 		{"outdated AppArmor profile", func(h *Host) { h.OutdatedProfile = true }, "apparmor", Warning, "is outdated"},
 		{"no AppArmor", func(h *Host) { h.AppArmor = false }, "apparmor", Note, "off"},
+		{"SELinux", func(h *Host) { h.EnforcesSELinux = true }, "selinux", Note, "hostPath"},
+		{"SELinux with an external runtime", func(h *Host) { h.EnforcesSELinux, h.Endpoint = true, "/run/crio.sock" }, "network", Note, "external"},
+		{"large pages", func(h *Host) { h.Kernel.PageSize = 16 << 10 }, "page-size", Note, "16 KiB"},
 		{"no user namespaces", func(h *Host) { h.UserNamespaces = 0 }, "user-namespaces", Note, "none"},
 		{"backups without FUSE", func(h *Host) { h.HasScheduledBackups, h.Tries.FUSE = true, unix.ENODEV }, "fuse", Warning, "no such device"},
 		{"few watches", func(h *Host) { h.InotifyWatches = 100 }, "inotify", Warning, "100 watches"},

@@ -2,7 +2,9 @@ package doctor
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -11,6 +13,7 @@ import (
 // and seccomp filters hide them.
 type Kernel struct {
 	Release   string
+	PageSize  int  // bytes
 	NoOpenat2 bool // before Linux 5.6
 	NoPidfd   bool // without PIDFD_NONBLOCK: before Linux 5.10
 }
@@ -20,6 +23,7 @@ func probeKernel() Kernel {
 	_ = unix.Uname(&name) // fails only for an invalid pointer
 	return Kernel{
 		Release:   unix.ByteSliceToString(name.Release[:]),
+		PageSize:  os.Getpagesize(),
 		NoOpenat2: unsupported(unix.Openat2(unix.AT_FDCWD, "/", &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC})),
 		NoPidfd:   unsupported(unix.PidfdOpen(os.Getpid(), unix.PIDFD_NONBLOCK)),
 	}
@@ -44,4 +48,20 @@ func kernel(h Host) Finding {
 		return Finding{"kernel", Error, found + " lacks pidfd_open with PIDFD_NONBLOCK", "the node supervises containerd through it", remedy}
 	}
 	return ok("kernel", "%s", found)
+}
+
+// pageSize is only a note, because most images run with any page size.
+func pageSize(h Host) Finding {
+	const usual = 4 << 10
+	if h.Kernel.PageSize <= usual {
+		return Finding{}
+	}
+	remedy := "use an image that is built for this page size, or boot a kernel with 4 KiB pages"
+	if strings.Contains(h.Kernel.Release, "rpi-2712") { // the default kernel of a Raspberry Pi 5
+		remedy += ": add kernel=kernel8.img to /boot/firmware/config.txt"
+	}
+	return Finding{
+		"page-size", Note, fmt.Sprintf("%d KiB: images that are built for 4 KiB pages may crash", h.Kernel.PageSize>>10),
+		`jemalloc exits with "Unsupported system page size" if the kernel's pages are larger than those of its build`, remedy,
+	}
 }
