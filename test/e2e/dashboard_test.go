@@ -63,6 +63,20 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		n.write("hello.yaml", strings.Replace(string(example), "LoadBalancer", "ClusterIP", 1))
 		tab.Shows(t, "hello Good 1/1", "Workloads and Services")
 		inspect("applications")
+		tab.Shows(t, ":8000")
+		tab.Emulate(t, browser.Phone, false)
+		if text := tab.Text(t); !strings.Contains(text, "hello Good 1/1") || strings.Contains(text, ":8000") {
+			t.Errorf("a phone must show the ready pods, and no cluster IP: %s", text)
+		}
+		tab.Emulate(t, browser.Desktop, false)
+
+		open("?q=hel")
+		tab.Shows(t, "hello Good 1/1")
+		tab.Press(t, "/\bx")
+		tab.Shows(t, "No application matches")
+		tab.Press(t, "\b") // The filter has kept its focus.
+		tab.Shows(t, "hello Good 1/1")
+		inspect("filter")
 		browser.Eval[bool](t, tab, `document.getElementById("objects").open = true`)
 		tab.Shows(t, "Nothing is wrong", "Deployment in default 1/1", "MiB Ready", ":8000", "eviction at", "mean")
 	})

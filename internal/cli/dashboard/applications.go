@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -17,6 +18,8 @@ type applicationRow struct {
 	appstatus.Summary
 	Status state
 	Links  []link
+	// IsInternal is set if the addresses work only inside the cluster. A phone has no space for those.
+	IsInternal bool
 }
 
 // applicationRows returns the applications of a standalone node, those with a failure first.
@@ -36,8 +39,9 @@ func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloa
 		if c.namespace != "" && !slices.ContainsFunc(app.Workloads, func(o health.Object) bool { return o.Namespace == c.namespace }) {
 			continue
 		}
-		row := applicationRow{Summary: app, Status: state{applicationLevel(app.State), app.State}}
-		row.Workloads = slices.DeleteFunc(slices.Clone(app.Workloads), stopped.Has) // A stopped workload has no page to link to.
+		row := applicationRow{Summary: app, Status: state{applicationLevel(app.RowState()), app.RowState()}}
+		row.IsInternal = len(app.Addresses) > 0 && isInternal(app.Addresses[0], objects.Services) // A summary never mixes both kinds.
+		row.Workloads = slices.DeleteFunc(slices.Clone(app.Workloads), stopped.Has)               // A stopped workload has no page to link to.
 		for _, address := range app.Addresses {
 			row.Links = append(row.Links, link{Text: address, URL: urls(address)})
 		}
@@ -45,6 +49,27 @@ func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloa
 	}
 	sortDescending(rows, func(r applicationRow) int { return r.Status.Level.severity() })
 	return rows
+}
+
+// filterApplications returns the rows that show text as part of a name or an address.
+func filterApplications(rows []applicationRow, text string) []applicationRow {
+	text = strings.ToLower(strings.TrimSpace(text))
+	return slices.DeleteFunc(slices.Clone(rows), func(row applicationRow) bool {
+		words := append([]string{row.Name}, row.Addresses...)
+		for _, w := range row.Workloads {
+			words = append(words, w.Name)
+		}
+		return !slices.ContainsFunc(words, func(word string) bool { return strings.Contains(strings.ToLower(word), text) })
+	})
+}
+
+// isInternal reports whether an address is a cluster IP, or the name of a headless Service.
+func isInternal(address string, services []*v1.Service) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		host = address
+	}
+	return strings.HasSuffix(host, ".svc") || slices.ContainsFunc(services, func(s *v1.Service) bool { return s.Spec.ClusterIP == host })
 }
 
 // applicationURLs returns a function that gives the URL for an address or a host name, or "" if a browser
@@ -75,7 +100,7 @@ func applicationLevel(state string) level {
 	switch state {
 	case appstatus.Good:
 		return good
-	case appstatus.Checking, appstatus.OnTrial, appstatus.Paused:
+	case appstatus.NotReady, appstatus.Checking, appstatus.OnTrial, appstatus.Paused:
 		return warning
 	case appstatus.Degraded, appstatus.Held, appstatus.Failed, appstatus.RollingBack, appstatus.RolledBack:
 		return bad

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
@@ -74,7 +75,8 @@ func templateFuncs() template.FuncMap {
 		"level":       problemLevel,
 		"isAboutHost": isAboutHost,
 		"subject":     problemSubject,
-		"splitRemedy": splitRemedy,
+		"splitRemedy": remedytext.Split,
+		"remedyLines": remedytext.Lines,
 		"plural":      plural,
 		"visible":     cli.Visible,
 	}

@@ -18,6 +18,8 @@ const shortPage = 10
 // An overview is the data of the start page.
 type overview struct {
 	Applications table[applicationRow]
+	// HasFilter shows the filter of the applications, which a short table does not need.
+	HasFilter bool
 	// Folded hides the tables of workloads and Services, which the applications summarize.
 	Folded    bool
 	Downloads control.Downloads
@@ -66,7 +68,8 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
 
 	apps := c.applicationRows(ctx, p, objects)
-	o.Applications = paginate(p, "applications", apps, 3*shortPage)
+	o.HasFilter = len(apps) > shortPage || p.Param("q") != ""
+	o.Applications = paginate(p, "applications", filterApplications(apps, p.Param("q")), 3*shortPage)
 	o.Folded = coversAll(apps, objects.Workloads()) && p.Param("workloads") == "" && p.Param("services") == ""
 
 	nodes := list(p, "nodes", c.nodes)

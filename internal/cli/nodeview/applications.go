@@ -32,13 +32,15 @@ func printApplications(w io.Writer, apps []appstatus.Summary, format cli.Format,
 		if len(app.Addresses) > 1 && format != cli.Wide {
 			address = fmt.Sprintf("%s +%d", app.Addresses[0], len(app.Addresses)-1)
 		}
-		grid.Row(app.Name, app.State, ready, revision, backupAge(app.Backup, now), address)
+		grid.Row(app.Name, app.RowState(), ready, revision, backupAge(app.Backup, now), address)
 	}
 	return grid.Flush()
 }
 
 func backupAge(b appstatus.Backup, now time.Time) string {
 	switch {
+	case b.Unknown:
+		return "unknown"
 	case b.Oldest.IsZero() && b.Incomplete:
 		return "none"
 	case b.Oldest.IsZero():

@@ -121,3 +121,32 @@ func TestOutcomeStatesACauseOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestApplicationRow(t *testing.T) {
+	t.Setenv("COLUMNS", "")
+	web := health.ParseObject("Deployment default/web")
+	for want, edit := range map[string]func(*control.Report){
+		"shop Good 1/1 1 none":     func(*control.Report) {},
+		"shop Good 1/1 1 unknown":  func(r *control.Report) { r.AddProblems(health.Problem{Code: health.StatusIncomplete}) },
+		"shop Good - 1 none":       func(r *control.Report) { r.Workloads[0].Ready, r.Workloads[0].Desired = 0, 0 },
+		"shop NotReady 0/1 1 none": func(r *control.Report) { r.Workloads[0].Ready = 0 },
+		"shop NotReady 1/2 1 none": func(r *control.Report) { r.Workloads[0].Desired = 2 },
+		"shop OnTrial 0/1 1 none":  func(r *control.Report) { r.Workloads[0].Ready, r.Applications[0].State = 0, appstatus.OnTrial },
+		"shop Degraded 0/1 1 none": func(r *control.Report) { r.Workloads[0].Ready, r.Problems = 0, []health.Problem{{Object: web}} },
+	} {
+		r := &control.Report{
+			PID: 1, Ready: true, Backups: &control.Backups{},
+			Applications: []control.Application{{Name: "shop", State: appstatus.Good, Revision: 1, Workloads: []health.Object{web}, Claims: []string{"default/db"}}},
+			Workloads:    []control.Workload{{Kind: web.Kind, Namespace: web.Namespace, Name: web.Name, Ready: 1, Desired: 1}},
+		}
+		edit(r)
+
+		var out strings.Builder
+		if err := nodeview.PrintReport(&out, r, cli.Table, now); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) {
+			t.Errorf("want the row %q, got\n%s", want, &out)
+		}
+	}
+}

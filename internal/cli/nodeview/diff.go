@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 )
 
 // PrintDiff writes each changed object with its fields, then the documents that would be rejected, and
@@ -53,12 +54,15 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 	}
 	for _, f := range d.Problems {
 		fmt.Fprintf(w, "  %s\n", ProblemLine(f))
-		if f.Hint != "" {
-			fmt.Fprintf(w, "      %s\n", f.Hint)
-		}
+		printRemedy(w, f.Hint, 0)
 	}
 	for _, p := range d.Warnings {
-		fmt.Fprintln(w, "Warning: "+lineWithHint(p))
+		if remedytext.Lines(p.Hint) == nil {
+			fmt.Fprintln(w, "Warning: "+lineWithHint(p))
+		} else {
+			fmt.Fprintln(w, "Warning: "+ProblemLine(p))
+			printRemedy(w, p.Hint, 0)
+		}
 	}
 	for _, i := range d.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -92,9 +93,7 @@ func printProblem(w io.Writer, p health.Problem, format cli.Format, width int, n
 	for line := range strings.Lines(p.Log.Tail) {
 		fmt.Fprintln(w, cli.Truncate(detailIndent+"| "+cli.LogText(strings.TrimRight(line, "\r\n"), " "), width))
 	}
-	if p.Hint != "" {
-		fmt.Fprintln(w, wrapHint(p.Hint, width))
-	}
+	printRemedy(w, p.Hint, width)
 	var notes []string
 	if code := cmp.Or(string(p.Code), p.Reason); code != "" {
 		notes = append(notes, code)
@@ -111,6 +110,21 @@ func printProblem(w io.Writer, p health.Problem, format cli.Format, width int, n
 	}
 	if len(notes) > 0 {
 		fmt.Fprintln(w, detailIndent+strings.Join(notes, ", "))
+	}
+}
+
+// printRemedy writes a remedy, if there is one. Of several commands, each gets its own line, which is never wrapped.
+func printRemedy(w io.Writer, remedy string, width int) {
+	lines := remedytext.Lines(remedy)
+	if lines == nil && remedy != "" {
+		lines = []remedytext.Part{{Text: remedy}}
+	}
+	for _, line := range lines {
+		if line.IsCommand {
+			fmt.Fprintln(w, detailIndent+"  "+cli.Visible(line.Text))
+		} else {
+			fmt.Fprintln(w, wrapHint(line.Text, width))
+		}
 	}
 }
 

@@ -2,11 +2,13 @@ package nodeview
 
 import (
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -110,5 +112,41 @@ func TestProblemHasOneCode(t *testing.T) {
 	p := health.Problem{Code: health.ManifestNotApplied, Reason: "NotApplied", Message: "held", Since: time.Now().Add(time.Hour)}
 	if got := verdictOf(cli.Table, p); !strings.HasSuffix(got, " ManifestNotApplied, just now\n") {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestEachCommandOfARemedyHasALine(t *testing.T) {
+	const create = "echo '{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: new}}' | holdfast kubectl create -f -"
+	p := health.Problem{
+		Message: "held",
+		Hint:    `undo the edit; or run "holdfast stop db", "` + create + `", "cp -a '/a\nb' /c"; or run: holdfast start db --without-data`,
+	}
+	want := `
+      undo the edit; or run
+        holdfast stop db
+        ` + create + `
+        cp -a '/a\nb' /c
+      or run:
+        holdfast start db --without-data
+`
+	p.Hint = strings.ReplaceAll(p.Hint, `\n`, "\n") // A line break in a path must not begin another command.
+
+	for name, write := range map[string]func(io.Writer) error{
+		"status in a pipe":     func(w io.Writer) error { printProblem(w, p, cli.Table, 0, time.Now()); return nil },
+		"status in a terminal": func(w io.Writer) error { printProblem(w, p, cli.Table, 40, time.Now()); return nil },
+		"a rejection in diff": func(w io.Writer) error {
+			return PrintDiff(w, manifestdiff.Difference{Problems: []health.Problem{p}}, cli.Table)
+		},
+		"a warning in diff": func(w io.Writer) error {
+			return PrintDiff(w, manifestdiff.Difference{Warnings: []health.Problem{p}}, cli.Table)
+		},
+	} {
+		var out strings.Builder
+		if err := write(&out); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%s: got\n%s\nwant it to contain%s", name, &out, want)
+		}
 	}
 }

@@ -25,6 +25,8 @@ type Details struct {
 	Silenced    []health.Problem       `json:"silenced,omitempty"`
 	// Ignored are the YAML and JSON files that are not applied, beside or below the application's files.
 	Ignored []control.IgnoredFile `json:"ignored,omitempty"`
+
+	mayOmitBackups bool
 }
 
 // Of returns what a report says about an application.
@@ -49,6 +51,7 @@ func Of(r *control.Report, app control.Application) Details {
 	}
 	if r.Backups != nil {
 		d.Backups = backupsOf(app, r.Backups.Volumes)
+		d.mayOmitBackups = !r.Ready || r.Incomplete() != nil // The backups of claims are listed only if the API responds.
 	}
 	return d
 }

@@ -58,7 +58,23 @@ func TestSummary(t *testing.T) {
 			r.Backups.Volumes = append(r.Backups.Volumes, control.VolumeBackup{Name: "/srv/shop/disk", Mode: "none"})
 			want.Backup = Backup{Oldest: monday, Incomplete: true}
 		},
+		"the API does not list the claims": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Warnings = []health.Problem{{Code: health.StatusIncomplete}}
+			r.Backups.Volumes, app.Claims = nil, []string{"a/db"}
+			want.Backup = Backup{Incomplete: true, Unknown: true}
+		},
+		"the node is not ready": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Ready = false
+			r.Backups.Volumes, app.Claims = nil, []string{"a/db"}
+			want.Backup = Backup{Incomplete: true, Unknown: true}
+		},
+		"an incomplete report has the backup": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Warnings = []health.Problem{{Code: health.StatusIncomplete}}
+			app.HostVolumes = []hostvolume.Volume{{Path: "/srv/shop"}}
+			want.Backup = Backup{Oldest: monday}
+		},
 		"backups are not scheduled": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Warnings = []health.Problem{{Code: health.StatusIncomplete}}
 			r.Backups, app.Claims = nil, []string{"a/db"}
 			want.Backup = Backup{Incomplete: true}
 		},
@@ -69,6 +85,7 @@ func TestSummary(t *testing.T) {
 				Services: []health.Object{health.ParseObject("Service a/db"), health.ParseObject("Service a/web")},
 			}
 			r := &control.Report{
+				Ready:   true,
 				Sources: []control.Source{{Objects: []control.SourceObject{{Kind: "Certificate", Namespace: "a", Name: "web", Place: "shop.yaml:9"}}}},
 				Workloads: []control.Workload{
 					{Kind: "Deployment", Namespace: "a", Name: "web", Ready: 3, Desired: 2},

@@ -27,6 +27,9 @@ const (
 // revision has once worked.
 const Degraded = "Degraded"
 
+// NotReady replaces Good in [Summary.RowState] while the application is missing ready pods, and has no error yet.
+const NotReady = "NotReady"
+
 // State returns the state that the commands and the dashboard show.
 func (d Details) State() string {
 	if d.Application.State == Good && slices.ContainsFunc(slices.Concat(d.Problems, d.Silenced), health.Problem.IsError) {
@@ -60,12 +63,22 @@ type Summary struct {
 	Backup    Backup   `json:"backup,omitzero"`
 }
 
+// RowState returns the state that the row shows. In JSON the state stays Good, because programs know no NotReady.
+func (s Summary) RowState() string {
+	if s.State == Good && s.Ready < s.Desired {
+		return NotReady
+	}
+	return s.State
+}
+
 // Backup describes the scheduled backups of an application's claims and host directories.
 type Backup struct {
 	// Oldest is the earliest of the volumes' last good backups. It is zero if no volume has a backup.
 	Oldest time.Time `json:"oldest,omitzero"`
 	// Incomplete is set if a volume has no backup, and is not excluded from backups.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Unknown is set with Incomplete if the report may omit backups.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 // Summarize returns a row for each application of a report.
@@ -130,6 +143,7 @@ func (d Details) backup() Backup {
 		case b.Mode == wellknown.BackupExclude:
 		case b.Last.IsZero():
 			result.Incomplete = true
+			result.Unknown = d.mayOmitBackups
 		case result.Oldest.IsZero() || b.Last.Before(result.Oldest):
 			result.Oldest = b.Last
 		}
