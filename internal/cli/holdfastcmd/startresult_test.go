@@ -1,8 +1,14 @@
 package holdfastcmd
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -16,10 +22,11 @@ func TestStartSaysWhatRuns(t *testing.T) {
 	for name, tc := range map[string]struct {
 		after                          app
 		wasPaused, onlyWeb             bool
-		undecided                      bool
+		undecided, unplaced            bool
 		want, wantWarning, wantFailure string
 	}{
 		"started":                   {after: app{State: appstatus.OnTrial, Pending: true}, want: "shop is started;"},
+		"a pod does not fit":        {after: app{State: appstatus.Good}, unplaced: true, want: "shop is not ready, because a pod cannot run;"},
 		"data is gone":              {after: app{State: appstatus.Held, AwaitsData: true, Message: "/srv is absent"}, wantFailure: "shop is not started, because its data is gone: /srv is absent"},
 		"a workload's data is gone": {after: app{State: appstatus.Held, AwaitsData: true}, onlyWeb: true, wantFailure: "shop is not started"},
 		"a held edit":               {after: app{State: appstatus.Held, Revision: 1, Message: "no image"}, want: "shop starts at revision 1, without its edit", wantWarning: "still held: no image"},
@@ -35,7 +42,7 @@ func TestStartSaysWhatRuns(t *testing.T) {
 		if tc.onlyWeb {
 			target.Object, target.Workload = web, web
 		}
-		result, warning, err := startResult(target, tc.after, "")
+		result, warning, err := startResult(target, tc.after, tc.unplaced, "")
 		var failure string
 		if err != nil {
 			failure = err.Error()
@@ -48,6 +55,54 @@ func TestStartSaysWhatRuns(t *testing.T) {
 		if got := isStartUndecided(tc.after); got != tc.undecided {
 			t.Errorf("%s: got undecided = %t", name, got)
 		}
+	}
+}
+
+func TestStartFindsPodsThatDoNotFit(t *testing.T) {
+	web, dump := health.ParseObject("Deployment default/web"), health.ParseObject("CronJob default/dump")
+	tooLarge := []health.Problem{{Code: health.PodUnschedulable, Severity: health.Warning, Object: web}}
+	overQuota := []health.Problem{{Code: health.PodCreateFailed, Object: web}}
+	placed := &control.Report{Pods: []control.Pod{{Workload: web}}}
+	scaledToZero := &control.Report{Workloads: []control.Workload{{Kind: web.Kind, Namespace: web.Namespace, Name: web.Name, State: control.WorkloadReady}}}
+	others := []health.Problem{{Code: health.PodUnschedulable, Object: health.ParseObject("Deployment default/other")}, {Code: health.LogFlood, Object: web}}
+
+	for name, tc := range map[string]struct {
+		awaitsData bool
+		// reports are returned in order, and the last is repeated. A nil report is an error.
+		reports []*control.Report
+		want    []health.Problem
+	}{
+		"too large":          {reports: []*control.Report{{}, {Warnings: tooLarge}}, want: tooLarge},
+		"over its quota":     {reports: []*control.Report{{Problems: overQuota}}, want: overQuota},
+		"one of two fits":    {reports: []*control.Report{{Pods: placed.Pods, Warnings: tooLarge}}, want: tooLarge},
+		"its claim is bound": {reports: []*control.Report{{Warnings: tooLarge}, placed}},
+		"other problems":     {reports: []*control.Report{{Pods: placed.Pods, Warnings: others}}},
+		"no report":          {reports: []*control.Report{nil}},
+
+		// The last report shows whether the wait has continued.
+		"placed":           {reports: []*control.Report{placed, {Warnings: tooLarge}}},
+		"scaled to zero":   {reports: []*control.Report{scaledToZero, {Warnings: tooLarge}}},
+		"its data is gone": {awaitsData: true, reports: []*control.Report{{Warnings: tooLarge}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				calls := 0
+				report := func(context.Context) (*control.Report, error) {
+					calls++
+					if r := tc.reports[min(calls, len(tc.reports))-1]; r != nil {
+						return r, nil
+					}
+					return nil, errors.New("the node is busy")
+				}
+				target := objectname.Target{Application: &control.Application{Name: "shop"}}
+				after := control.Application{Name: "shop", Workloads: []health.Object{web, dump}, AwaitsData: tc.awaitsData}
+
+				got := awaitPlacement(t.Context(), report, startedServers(target, after))
+				if diff := cmp.Diff(tc.want, got, cmpopts.EquateEmpty()); diff != "" {
+					t.Errorf("(-want +got):\n%s", diff)
+				}
+			})
+		})
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
@@ -90,8 +91,8 @@ func newStart(g *global) *cobra.Command {
 		Use:   "start APP | WORKLOAD",
 		Short: "Start a stopped application or workload",
 		Long: `Creates the workloads that "holdfast stop" has removed, or the one that you name.
-It does not wait for their pods. Starting a workload does not end the pause of
-"holdfast pause".
+It warns of a pod that does not fit the node, but does not wait until the pods
+are ready. Starting a workload does not end the pause of "holdfast pause".
 
 A workload does not start if its data has been moved away since the stop, and an
 edit is held if it would start a program on an empty volume. To give that data up,
@@ -128,18 +129,25 @@ To start the node, use "holdfast up".` + namesHelp,
 
 			done = announceIfSlow(cmd, "Waiting for the checks of "+name)
 			after, err := awaitStart(cmd.Context(), client, name)
+			var unplaced []health.Problem
+			if err == nil {
+				unplaced = awaitPlacement(cmd.Context(), client.Report, startedServers(target, after))
+			}
 			done()
 			if err != nil {
 				return fmt.Errorf(`the node has accepted the start of %s, but its outcome is unknown; see "holdfast status": %w`, name, err)
 			}
 
-			result, warning, err := startResult(target, after, rootDirFlag(cmd))
+			result, warning, err := startResult(target, after, len(unplaced) > 0, rootDirFlag(cmd))
 			if err != nil {
 				return err
 			}
 			fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), result)
 			if warning != "" {
 				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Warning: "+warning)
+			}
+			for _, p := range unplaced {
+				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s\n  Remedy: %s\n", p.Summary(), p.Hint)
 			}
 			return nil
 		},
@@ -242,9 +250,52 @@ func isStartUndecided(app control.Application) bool {
 	return app.Starting
 }
 
+// startedServers returns the workloads of a target that create a pod as soon as they are started. after is the
+// application as awaitStart returns it.
+func startedServers(t objectname.Target, after control.Application) []health.Object {
+	if after.Starting || after.AwaitsData {
+		return nil
+	}
+	t.Application = &after // The start may have applied an edit.
+	return slices.DeleteFunc(slices.Clone(workloadsOf(t)), func(w health.Object) bool {
+		return w.Kind != "Deployment" && w.Kind != "StatefulSet" && w.Kind != "DaemonSet"
+	})
+}
+
+// awaitPlacement waits briefly until each workload has a pod on the node, and returns the problems of the pods that
+// cannot be created or scheduled. It does not return at the first problem, because a pod is also unschedulable
+// for the moment in which its claim is bound. A failed report is ignored: the start itself has succeeded.
+func awaitPlacement(ctx context.Context, report func(context.Context) (*control.Report, error), workloads []health.Object) (unplaced []health.Problem) {
+	const timeout, interval = 5 * time.Second, 300 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	for len(workloads) > 0 && retry.Sleep(ctx, interval) {
+		r, err := report(ctx)
+		if err != nil {
+			break
+		}
+		unplaced = slices.DeleteFunc(slices.Concat(r.Problems, r.Warnings, r.Silenced), func(p health.Problem) bool {
+			preventsPod := p.Code == health.PodUnschedulable || p.Code == health.PodCreateFailed
+			return !preventsPod || !slices.Contains(workloads, p.Object)
+		})
+		if len(unplaced) == 0 && !slices.ContainsFunc(workloads, func(w health.Object) bool { return awaitsFirstPod(r, w) }) {
+			break
+		}
+	}
+	return unplaced
+}
+
+// awaitsFirstPod reports whether a workload has no pod on the node, and is not scaled to zero.
+func awaitsFirstPod(r *control.Report, workload health.Object) bool {
+	hasPod := slices.ContainsFunc(r.Pods, func(p control.Pod) bool { return p.Workload == workload })
+	isReady := slices.ContainsFunc(r.Workloads, func(w control.Workload) bool { return w.Object() == workload && w.State == control.WorkloadReady })
+	return !hasPod && !isReady
+}
+
 // startResult is stopResult for a start. after is the application as awaitStart returns it. The error says why
 // nothing starts.
-func startResult(t objectname.Target, after control.Application, rootDirFlag string) (result, warning string, err error) {
+func startResult(t objectname.Target, after control.Application, hasUnplacedPod bool, rootDirFlag string) (result, warning string, err error) {
 	app := t.Application.Name
 	command := func(verb string) string { return fmt.Sprintf(`"holdfast %s %s%s"`, verb, app, rootDirFlag) }
 	subject := app
@@ -252,6 +303,10 @@ func startResult(t objectname.Target, after control.Application, rootDirFlag str
 	if !t.IsApplication() {
 		subject = t.Object.String()
 		_, stopped = otherWorkloads(t)
+	}
+	outcome := subject + " is started"
+	if hasUnplacedPod {
+		outcome = subject + " is not ready, because a pod cannot run"
 	}
 
 	switch {
@@ -265,13 +320,13 @@ func startResult(t objectname.Target, after control.Application, rootDirFlag str
 	case after.State == appstatus.Checking:
 		result = fmt.Sprintf("%s starts at revision %d, while its edit is being checked; %s waits for the edit.", app, after.Revision, command("wait"))
 	case len(stopped) > 0 && after.PausedByOwner:
-		result = fmt.Sprintf("%s is started. %s stays paused until %s, which also starts %s.", subject, app, command("resume"), strings.Join(stopped, ", "))
+		result = fmt.Sprintf("%s. %s stays paused until %s, which also starts %s.", outcome, app, command("resume"), strings.Join(stopped, ", "))
 	case len(stopped) > 0:
-		result = fmt.Sprintf("%s is started. %s stays paused until %s also starts %s.", subject, app, command("start"), strings.Join(stopped, ", "))
+		result = fmt.Sprintf("%s. %s stays paused until %s also starts %s.", outcome, app, command("start"), strings.Join(stopped, ", "))
 	case after.State == appstatus.Paused:
-		result = fmt.Sprintf("%s is started. %s stays paused until %s.", subject, app, command("resume"))
+		result = fmt.Sprintf("%s. %s stays paused until %s.", outcome, app, command("resume"))
 	default:
-		result = fmt.Sprintf("%s is started; %s waits for its pods.", subject, command("wait"))
+		result = fmt.Sprintf("%s; %s waits for its pods.", outcome, command("wait"))
 	}
 	if t.Application.PausedByOwner && !after.PausedByOwner {
 		result += fmt.Sprintf("\n%s is no longer paused, so its files apply again.", app)
