@@ -37,6 +37,8 @@ type check struct {
 	// waited for a download, which may take hours.
 	movesNoData   atomic.Bool
 	isDownloading bool
+	// lacksImage is set once the last attempt has waited for the download of one of its own images.
+	lacksImage bool
 	// cancel and running belong to the running attempt, and are nil between attempts.
 	cancel  context.CancelFunc
 	running chan attempt
@@ -59,6 +61,7 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	k.running = running
 	k.passed = false
 	k.isOutdated = false
+	k.lacksImage = false
 
 	p, r := k.plan, c.circumstances(a, k.plan)
 	r.LossReported = len(k.result.Data.Problems) > 0

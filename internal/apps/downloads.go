@@ -104,6 +104,17 @@ func (c *Controller) noteDownload(a *application) {
 	}
 }
 
+// noteMissingImages sets [check.lacksImage]. It polls, because no event tells when a download begins.
+func (c *Controller) noteMissingImages(a *application) {
+	for _, k := range a.checks() {
+		if k.running != nil && !k.lacksImage && c.cfg.Cluster.Downloads != nil {
+			awaited := c.awaited.of(a.name)
+			k.lacksImage = slices.ContainsFunc(c.cfg.Cluster.Downloads(), func(d control.Download) bool { return slices.ContainsFunc(awaited, d.IsOf) })
+			c.wakeAt(time.Now().Add(rollout.PollInterval))
+		}
+	}
+}
+
 // releaseDuringDownload lets the active revision start, or restart, while the pending change only waits for its images.
 func (c *Controller) releaseDuringDownload(a *application) {
 	k := a.forward

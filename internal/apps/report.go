@@ -251,11 +251,14 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	return p
 }
 
-// delayedRollbackProblem is for a failed revision that stays applied while the images of the last good one are pulled.
+// delayedRollbackProblem is for a failed revision that stays applied while the last good one is checked.
 func (a *application) delayedRollbackProblem() health.Problem {
 	p := a.failureProblem(health.RolloutFailed, fmt.Sprintf("revision %d does not work", a.Active.Number), a.Trial.Failure)
-	p.Hint = fmt.Sprintf(`the rollback to revision %d waits for its images, which "holdfast history %s" lists; load those that no registry has`,
-		a.Fallback.Number, shellword.Quote(a.name))
+	p.Hint = fmt.Sprintf("the rollback to revision %d is still being checked", a.Fallback.Number)
+	if a.back.lacksImage {
+		p.Hint = fmt.Sprintf(`the rollback to revision %d waits for its images, which "holdfast history %s" lists; load those that no registry has`,
+			a.Fallback.Number, shellword.Quote(a.name))
+	}
 	return p
 }
 
@@ -396,7 +399,10 @@ func (a *application) view(f revision.Facts) control.Application {
 	case state == revision.RolledBack:
 		view.Message = a.rolledBackProblem().Summary()
 	case state == revision.Checking && a.forward.isOverdue():
-		view.Message = "the change waits until its images have been pulled"
+		view.Message = "the change is still being checked"
+		if a.forward.lacksImage {
+			view.Message = "the change waits until its images have been pulled"
+		}
 		view.Pending = true
 	case state == revision.Checking, state == revision.OnTrial, state == revision.RollingBack:
 		view.Pending = true

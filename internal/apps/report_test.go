@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -114,6 +117,18 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	wantHint("revision 3 has been applied since, and has failed too")
 
 	a.back = &check{began: time.Now().Add(-quietTime)}
+	wantHint("the rollback to revision 1 is still being checked")
+
+	// The check requests an image, which is present. The failed revision downloads another.
+	downloads := control.Downloads{{Image: "web:2"}}
+	c.cfg.Cluster = &rollout.Cluster{Downloads: func() control.Downloads { return downloads }}
+	a.back.running = make(chan attempt)
+	defer c.awaited.add("web", pinning.Request{Container: v1.Container{Image: "web:1"}})()
+	c.noteMissingImages(a)
+	wantHint("the rollback to revision 1 is still being checked")
+
+	downloads = append(downloads, control.Download{Image: "docker.io/library/web:1"})
+	c.noteMissingImages(a)
 	wantHint("the rollback to revision 1 waits for its images")
 }
 

@@ -51,6 +51,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	}
 	c.releaseDuringDownload(a) // for a check that has just begun
 	c.noteDownload(a)
+	c.noteMissingImages(a)
 	c.wakeAt(a.observeAt)
 	c.wakeAt(a.forward.wakeAt())
 	c.wakeAt(a.back.wakeAt())
