@@ -323,7 +323,10 @@ func (s state) makeSet(problems []manifest.Problem) Set {
 		}
 	}
 	slices.SortFunc(set.Documents, func(a, b manifest.Document) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key.String(), b.Key.String()))
+		if byPlace := cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line)); byPlace != 0 {
+			return byPlace
+		}
+		return cmp.Compare(a.Key.String(), b.Key.String())
 	})
 	slices.SortFunc(set.Kept, func(a, b manifest.Key) int { return cmp.Compare(a.String(), b.String()) })
 	return set
