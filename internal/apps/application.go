@@ -71,6 +71,11 @@ func newApplication(name string, record *revision.Record) *application {
 	return &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now()}
 }
 
+// runsSource reports whether the source is known to equal the active revision.
+func (a *application) runsSource() bool {
+	return a.desired != nil && a.Active != nil && a.desired.Digest() == a.Active.Digest()
+}
+
 // mayChangeSoon reports whether a change is still being written, or has passed its checks so far.
 func (a *application) mayChangeSoon() bool {
 	return (a.source != nil && a.source.Settling) || a.forward.isUndecided()

@@ -19,21 +19,47 @@ import (
 // The methods that implement [control.Applications] are safe for concurrent use: each does its
 // slow work in the caller's goroutine, and uses the records through call.
 
+// A call is work for the goroutine of Run, which closes published after the round that follows the work.
+type call struct {
+	do        func(context.Context)
+	published chan struct{}
+}
+
+// send passes work to Run, and returns the channel that is closed when its result has been published.
+func (c *Controller) send(ctx context.Context, do func(context.Context)) (<-chan struct{}, error) {
+	published := make(chan struct{})
+	select {
+	case c.calls <- call{do, published}:
+		return published, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 // call runs f in the goroutine of Run, between two rounds, so that f sees the latest input and its
 // result is published on return.
 func (c *Controller) call(ctx context.Context, f func(context.Context) error) error {
-	result := make(chan error, 1)
-	call := func(ctx context.Context) {
-		// Run follows with a round of its own, which reports any error that persists.
-		_ = c.round(ctx)
-		err := f(ctx)
-		_ = c.round(ctx)
-		result <- err
+	var result error
+	published, err := c.send(ctx, func(ctx context.Context) {
+		_ = c.round(ctx) // The round that follows reports any error that persists.
+		result = f(ctx)
+	})
+	if err != nil {
+		return err
 	}
+	<-published
+	return result
+}
 
+// refresh waits for a round that observes the failed applications too.
+func (c *Controller) refresh(ctx context.Context) error {
+	published, err := c.send(ctx, func(context.Context) { c.each((*application).observeIfFailed) })
+	if err != nil {
+		return err
+	}
 	select {
-	case c.calls <- call:
-		return <-result
+	case <-published:
+		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -63,10 +89,7 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 	if err := c.cfg.Rescan(ctx); err != nil {
 		return nil, err
 	}
-	err := c.call(ctx, func(context.Context) error {
-		c.each((*application).observeIfFailed)
-		return nil
-	})
+	err := c.refresh(ctx)
 	return c.Applications(), err
 }
 

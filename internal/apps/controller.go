@@ -97,7 +97,7 @@ type Controller struct {
 	latest  atomic.Pointer[input]
 	views   atomic.Pointer[[]control.Application]
 	wake    notify.Signal
-	calls   chan func(context.Context)
+	calls   chan call
 	imports imports
 	awaited awaitedImages
 	running sync.WaitGroup
@@ -163,7 +163,7 @@ func New(cfg Config) *Controller {
 	c := &Controller{
 		cfg:     cfg,
 		wake:    notify.NewSignal(),
-		calls:   make(chan func(context.Context)),
+		calls:   make(chan call),
 		apps:    map[string]*application{},
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
@@ -201,13 +201,15 @@ func (c *Controller) Run(ctx context.Context) error {
 			due = time.After(time.Until(c.due))
 		}
 
+		var published chan struct{}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-due:
 		case <-c.wake:
 		case call := <-c.calls:
-			call(ctx)
+			call.do(ctx)
+			published = call.published
 		case <-c.cfg.Applier.Reconciled():
 			c.each((*application).onReconciled)
 		case <-chartsReconciled:
@@ -226,6 +228,9 @@ func (c *Controller) Run(ctx context.Context) error {
 			c.due = time.Now().Add(retry.Backoff(failures, minBackoff, maxBackoff))
 		} else {
 			failures = 0
+		}
+		if published != nil {
+			close(published)
 		}
 	}
 }

@@ -102,9 +102,8 @@ func (a *application) retain(desired *applier.Desired, active map[manifest.Key]m
 
 	// Another application may define what the pods need. It is taken from them only if the sources say so
 	// for both applications.
-	lagging := a.Fallback != nil || a.desired == nil || a.desired.Digest() != a.Active.Digest()
 	for _, need := range needs {
-		if lagging || in.owners[need.Object] != "" {
+		if in.owners[need.Object] != "" || a.Fallback != nil || !a.runsSource() {
 			retainObject(need.Object)
 		}
 		d, isActive := active[need.Object]

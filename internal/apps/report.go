@@ -50,22 +50,8 @@ func (c *Controller) AwaitFirstReport(ctx context.Context) {
 // Refresh makes [Controller.Applications] current if one of them has failed. A failed application is observed
 // rarely, so it may have recovered. Refresh returns early if ctx is done.
 func (c *Controller) Refresh(ctx context.Context) {
-	if !slices.ContainsFunc(c.Applications(), func(view control.Application) bool { return view.State == string(revision.Failed) }) {
-		return
-	}
-	done := make(chan struct{})
-	observe := func(ctx context.Context) {
-		defer close(done)
-		c.each((*application).observeIfFailed)
-		_ = c.round(ctx) // Run follows with a round of its own, which reports any error that persists.
-	}
-	select {
-	case c.calls <- observe:
-	case <-ctx.Done():
-	}
-	select {
-	case <-done:
-	case <-ctx.Done():
+	if slices.ContainsFunc(c.Applications(), func(view control.Application) bool { return view.State == string(revision.Failed) }) {
+		_ = c.refresh(ctx) // It fails only if ctx is done.
 	}
 }
 
@@ -79,7 +65,8 @@ func (c *Controller) report() {
 		view := a.view(facts)
 		rollouts = append(rollouts, c.describeStaticPods(&view)...)
 		views = append(views, view)
-		held = slices.Concat(held, a.heldProblems(), a.missingDataProblems())
+		held = append(held, a.heldProblems()...)
+		held = append(held, a.missingDataProblems()...)
 		for _, p := range a.rolloutProblems(facts) {
 			if p.Code == health.RolledBack {
 				p.Hint += c.changedElsewhere(a)
@@ -154,11 +141,10 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	warn := func(message, remedy string) {
 		problems = append(problems, a.placeOf(health.Object{}).Warning(health.ManifestNotApplied, "", message, remedy))
 	}
-	edited := a.desired != nil && len(a.desired.Documents) > 0 && (a.Active == nil || a.desired.Digest() != a.Active.Digest())
 	isStopped := a.Mode == revision.Stopped || len(a.StoppedWorkloads) > 0
 
 	switch {
-	case f.Invalid && edited:
+	case f.Invalid && a.desired != nil && len(a.desired.Documents) > 0 && !a.runsSource():
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
 	case f.Invalid && a.source.KeptBy != "":
 		warn(fmt.Sprintf("application %s keeps its objects while %s is invalid, because that file may define them", a.name, a.source.KeptBy), "correct that file")
