@@ -12,16 +12,11 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
-const (
-	fewApplications, manyApplications = 20, 200
-	// editPollInterval is long, because each poll costs the agent a list of all applications.
-	editPollInterval = 2 * time.Second
-)
+const fewApplications, manyApplications = 20, 200
 
 // applicationYAML returns a Service and a Deployment.
 func applicationYAML(name string, replicas, version int) string {
@@ -105,14 +100,16 @@ func (m costMeter) edit(ctx context.Context, revision int) (time.Duration, error
 
 	isEdited := func(app control.Application) bool { return app.Name == "web" && app.Revision == revision }
 	isChanging := func(app control.Application) bool { return app.State != "Good" }
-	for retry.Sleep(ctx, editPollInterval) {
-		apps, err := control.NewClient(in.ControlSocket()).Applications(ctx)
-		if err == nil && slices.ContainsFunc(apps, isEdited) && !slices.ContainsFunc(apps, isChanging) {
-			after, err := procfs.ReadUsage(m.node.cmd.Process.Pid)
-			return after.CPU - before.CPU, err
+	// A watch is also how "holdfast wait" follows an edit.
+	client := control.NewClient(in.ControlSocket())
+	for apps := (control.ApplicationList{}); !slices.ContainsFunc(apps.Items, isEdited) || slices.ContainsFunc(apps.Items, isChanging); {
+		var err error
+		if apps, err = client.WatchApplications(ctx, apps.Version); err != nil {
+			return 0, fmt.Errorf("wait until revision %d is good: %w\n%s", revision, err, m.node.log.String())
 		}
 	}
-	return 0, fmt.Errorf("wait until revision %d is good: %w\n%s", revision, ctx.Err(), m.node.log.String())
+	after, err := procfs.ReadUsage(m.node.cmd.Process.Pid)
+	return after.CPU - before.CPU, err
 }
 
 // editTable formats the costs of edits as Markdown.
