@@ -38,10 +38,6 @@ type Watcher struct {
 	}
 }
 
-// mountPause is how long the mount table is not read again after a change that concerned no volume. The start of a
-// pod is a burst of those.
-const mountPause = 200 * time.Millisecond
-
 // NewWatcher returns a Watcher that calls changed, which must not block, from Run's goroutine:
 // after every change, and whenever it applies a new Interest.
 func NewWatcher(log *slog.Logger, changed func()) *Watcher {
@@ -110,20 +106,21 @@ func (w *Watcher) poll(ctx context.Context, interrupt int) error {
 	watches := dirWatches{log: w.log, inotify: inotify}
 	buf := make([]byte, 16<<10)
 	var table mountFilter
-	var pausedUntil time.Time
+	var throttle mountThrottle
 	for changed := true; ctx.Err() == nil; {
 		if changed {
 			in := w.interest()
 			watches.set(in.Dirs) // a directory may have been created, replaced or mounted over
 			table.interest = in.withResolvedDirs()
-			table.update() // The scan reads a table that is at least as new.
+			table.update()             // The scan reads a table that is at least as new.
+			throttle = mountThrottle{} // A new entry is usually mounted next.
 			w.changed()
 		}
 
 		// The kernel keeps the mount table's event until that is polled again.
 		timeout := -1
 		fds[0].Fd = int32(mounts)
-		if pause := time.Until(pausedUntil); pause > 0 {
+		if pause := time.Until(throttle.until); pause > 0 {
 			timeout = int(pause.Milliseconds()) + 1
 			fds[0].Fd = -1
 		}
@@ -137,11 +134,37 @@ func (w *Watcher) poll(ctx context.Context, interrupt int) error {
 		if fds[0].Revents != 0 && !changed {
 			changed = table.update()
 			if !changed {
-				pausedUntil = time.Now().Add(mountPause)
+				throttle.pause(time.Now())
 			}
 		}
 	}
 	return nil
+}
+
+const (
+	// minMountPause joins the changes of a burst, such as the start of a pod.
+	minMountPause = 200 * time.Millisecond
+	// maxMountPause is how late a volume's mount or unmount may be noticed while other mounts keep changing.
+	maxMountPause = 5 * time.Second
+	// mountBurst is the number of short pauses that follow a quiet time.
+	mountBurst = 4
+)
+
+// A mountThrottle limits the reads of the mount table that find no change of a volume. The kernel does not say which
+// mount has changed, and reading all of them costs half as much as a scan. The zero value is ready for use.
+type mountThrottle struct {
+	until time.Time // the table is not read before this time
+	// paidUntil advances by maxMountPause with each read, so that this is their mean interval in the long run.
+	paidUntil time.Time
+}
+
+// pause records a read that found no change of a volume.
+func (t *mountThrottle) pause(now time.Time) {
+	if earliest := now.Add(-mountBurst * maxMountPause); t.paidUntil.Before(earliest) {
+		t.paidUntil = earliest
+	}
+	t.paidUntil = t.paidUntil.Add(maxMountPause)
+	t.until = now.Add(min(max(t.paidUntil.Sub(now), minMountPause), maxMountPause))
 }
 
 // A mountFilter remembers the mounts that may concern a volume.

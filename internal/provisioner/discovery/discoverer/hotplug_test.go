@@ -10,7 +10,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -105,6 +107,27 @@ func TestUnrelatedChangesCauseNoScan(t *testing.T) {
 	testkit.Until(t, "the volume is announced", isMounted.Load)
 	if got := scans.Load() - initial; got != 1 {
 		t.Errorf("got %d scans, want only the one for the volume", got)
+	}
+}
+
+func TestMountThrottle(t *testing.T) {
+	const short, long = minMountPause, maxMountPause
+	for name, test := range map[string]struct {
+		rest time.Duration // from the end of a pause to the next change
+		want []time.Duration
+	}{
+		"rare changes":     {long, []time.Duration{short, short, short, short, short, short, short}},
+		"constant changes": {0, []time.Duration{short, short, short, short, long - mountBurst*short, long, long}},
+	} {
+		var throttle mountThrottle
+		var got []time.Duration
+		for now := time.Unix(1000, 0); len(got) < len(test.want); now = throttle.until.Add(test.rest) {
+			throttle.pause(now)
+			got = append(got, throttle.until.Sub(now))
+		}
+		if diff := cmp.Diff(test.want, got); diff != "" {
+			t.Errorf("%s: pauses (-want +got):\n%s", name, diff)
+		}
 	}
 }
 
