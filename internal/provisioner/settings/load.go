@@ -24,13 +24,31 @@ const maxFileSize = 1 << 20
 
 // Load parses a directory that has one file for each key.
 func Load(dir string) (s *Settings, warnings []string, err error) {
+	return new(Loader).Load(dir)
+}
+
+// A Loader loads a directory repeatedly, and parses its files only if they have changed. The zero value is
+// ready for use.
+type Loader struct {
+	// These belong to the last valid configuration.
+	data     map[string]string
+	settings *Settings
+	warnings []string
+}
+
+// Load is like the function [Load]. Its results are shared with later calls, and must not be modified.
+func (l *Loader) Load(dir string) (s *Settings, warnings []string, err error) {
 	data, err := read(dir)
+	if err == nil && l.settings != nil && maps.Equal(data, l.data) {
+		return l.settings, l.warnings, nil
+	}
 	if err == nil {
 		s, warnings, err = Parse(data)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("configuration in %s: %w", dir, err)
 	}
+	*l = Loader{data: data, settings: s, warnings: warnings}
 	return s, warnings, nil
 }
 

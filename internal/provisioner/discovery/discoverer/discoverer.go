@@ -91,7 +91,7 @@ func (d *Discoverer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-d.cfg.Changed:
-		case <-time.After(d.cfg.Period):
+		case <-time.After(notify.UntilTick(d.cfg.Period)):
 		}
 		start := time.Now()
 		d.Scan(ctx)

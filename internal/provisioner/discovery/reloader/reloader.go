@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
@@ -33,6 +34,7 @@ type Config struct {
 // A Reloader provides the active settings.
 type Reloader struct {
 	cfg      Config
+	loader   settings.Loader // used by Run only
 	current  atomic.Pointer[settings.Settings]
 	problems atomic.Pointer[[]string] // of the last reload; never nil
 }
@@ -60,14 +62,14 @@ func (r *Reloader) Problems() []string { return *r.problems.Load() }
 func (r *Reloader) Run(ctx context.Context) error {
 	for {
 		r.reload()
-		if !retry.Sleep(ctx, r.cfg.Period) {
+		if !retry.Sleep(ctx, notify.UntilTick(r.cfg.Period)) {
 			return nil
 		}
 	}
 }
 
 func (r *Reloader) reload() {
-	s, problems, err := settings.Load(r.cfg.Dir)
+	s, problems, err := r.loader.Load(r.cfg.Dir)
 	valid := 1.0
 	if err != nil {
 		valid = 0
