@@ -139,6 +139,14 @@ func TestGettingStarted(t *testing.T) {
 	if err := containsAll(r.follow(r.readmeCommands()), "hello from hello-", "READY"); err != nil {
 		t.Fatal(err)
 	}
+	tables := regexp.MustCompile(`(?m)^\$ sudo (holdfast top .*)\n(.*)$`).FindAllStringSubmatch(read(t, "../../README.md"), -1)
+	if len(tables) != 2 {
+		t.Fatalf("the README shows %d tables of holdfast top, want 2", len(tables))
+	}
+	for _, table := range tables {
+		command, columns := table[1], strings.Fields(table[2])
+		r.awaitText(command, append(columns, "notes-edge-1")...)
+	}
 
 	for _, step := range []struct{ section, want string }{
 		{"Run an application", "hello from myapp-"},
