@@ -8,7 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 

@@ -10,6 +10,8 @@ import (
 
 	"github.com/distribution/reference"
 	"google.golang.org/grpc/status"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 )
 
 // endpointFailures collects why each endpoint failed during a pull. containerd returns only one of the
@@ -60,15 +62,15 @@ func (f *endpointFailures) collect(authenticatedHost string) {
 // addTo returns a gRPC error with the failures appended.
 func (f *endpointFailures) addTo(err error) error {
 	s := status.Convert(err)
-	var parts []string
+	var endpoints []pullerror.Endpoint
 	for _, host := range f.hosts {
-		parts = append(parts, host+": "+f.causes[host])
+		endpoints = append(endpoints, pullerror.Endpoint{Host: host, Cause: f.causes[host]})
 	}
-	onlyRegistry := len(parts) == 1 && f.hosts[0] == serverOf(reference.Domain(f.image))
-	if len(parts) == 0 || onlyRegistry {
+	onlyRegistry := len(f.hosts) == 1 && f.hosts[0] == serverOf(reference.Domain(f.image))
+	if len(f.hosts) == 0 || onlyRegistry {
 		return err // no mirror was involved
 	}
-	return status.Errorf(s.Code(), "%s; endpoints: %s", s.Message(), strings.Join(parts, "; "))
+	return status.Error(s.Code(), pullerror.WithEndpoints(s.Message(), endpoints))
 }
 
 var (

@@ -16,7 +16,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 

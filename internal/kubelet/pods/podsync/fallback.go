@@ -10,8 +10,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 

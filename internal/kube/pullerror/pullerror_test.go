@@ -29,14 +29,27 @@ func TestIsRejection(t *testing.T) {
 		unreachable:                           false,
 		interrupted:                           false,
 		"open /etc/ca.pem: permission denied": false,
-
-		notFound + "; endpoints: mirror.example: 500 Internal Server Error; reg.example: 404 Not Found":                true,
-		notFound + "; endpoints: mirror.example: 404 Not Found; reg.example: connect: connection refused":              false,
-		status + "429 Too Many Requests; endpoints: mirror.example: 404 Not Found; reg.example: 429 Too Many Requests": false,
-		interrupted + "; endpoints: mirror.example: 404 Not Found":                                                     false,
 	} {
 		if got := IsRejection(errors.New(message)); got != want {
 			t.Errorf("%s: got %t, want %t", message, got, want)
+		}
+	}
+}
+
+func TestOnlyTheRegistryRejects(t *testing.T) {
+	for _, tc := range []struct {
+		message, mirror, registry string
+		want                      bool
+	}{
+		{notFound, "500 Internal Server Error", "404 Not Found", true},
+		{notFound, "500 Internal Server Error", "401 Unauthorized; try to log in", true},
+		{notFound, "404 Not Found", "connect: connection refused", false},
+		{status + "429 Too Many Requests", "404 Not Found", "429 Too Many Requests", false},
+		{interrupted, "404 Not Found", "404 Not Found", false},
+	} {
+		message := WithEndpoints(tc.message, []Endpoint{{"mirror.example", tc.mirror}, {"reg.example", tc.registry}})
+		if got := IsRejection(errors.New(message)); got != tc.want {
+			t.Errorf("%s: got %t, want %t", message, got, tc.want)
 		}
 	}
 }

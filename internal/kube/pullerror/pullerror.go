@@ -1,5 +1,5 @@
 // Package pullerror decides what follows from a failed image pull. The CRI carries only the runtime's
-// message, so the functions match the messages of containerd and CRI-O.
+// message, so the functions match the messages of containerd and CRI-O, and what [WithEndpoints] adds to them.
 package pullerror
 
 import (
@@ -13,16 +13,29 @@ import (
 // rejection matches the status codes 401, 403 and 404, and the words into which the runtimes translate them.
 var rejection = regexp.MustCompile(`(?m)(^| )40[134] [A-Z(]|[: ] ?not found($|[;: ])|authorization failed|access denied|(manifest|name) unknown| (unauthorized|denied): `)
 
+const endpointsPrefix, endpointSeparator = "; endpoints: ", "; "
+
+// An Endpoint is a mirror or a registry at which a pull has failed.
+type Endpoint struct{ Host, Cause string }
+
+// WithEndpoints appends the failure of each endpoint to the message of a pull. The registry's own is the last.
+func WithEndpoints(message string, endpoints []Endpoint) string {
+	parts := make([]string, len(endpoints))
+	for i, e := range endpoints {
+		parts[i] = e.Host + ": " + strings.ReplaceAll(e.Cause, endpointSeparator, ", ")
+	}
+	return message + endpointsPrefix + strings.Join(parts, endpointSeparator)
+}
+
 // IsRejection reports whether the registry has responded with 401, 403 or 404. Any other failure says
 // nothing about the image, or about the pod's right to use it.
 func IsRejection(err error) bool {
-	// With mirrors, a standalone node appends the failure of each endpoint, and the registry's own is the last.
 	// containerd prefers a mirror's 404 to the failure of a registry that it could not reach.
-	message, endpoints, hasMirrors := strings.Cut(err.Error(), "; endpoints: ")
+	message, endpoints, hasMirrors := strings.Cut(err.Error(), endpointsPrefix)
 	if !rejection.MatchString(message) {
 		return false
 	}
-	failures := strings.Split(endpoints, "; ")
+	failures := strings.Split(endpoints, endpointSeparator)
 	return !hasMirrors || rejection.MatchString(failures[len(failures)-1])
 }
 
