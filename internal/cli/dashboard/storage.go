@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -16,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
@@ -285,14 +284,11 @@ func affinityNode(pv *v1.PersistentVolume) string {
 	return ""
 }
 
-var percentage = regexp.MustCompile(`\b(\d{1,3})%`)
-
 // progressBar returns the bar for a wipe's progress, such as "zeroing: 40%", or nil.
 func progressBar(progress string) *bar {
-	match := percentage.FindStringSubmatch(progress)
-	if match == nil {
+	percent, ok := cleaner.PercentIn(progress)
+	if !ok {
 		return nil
 	}
-	percent, _ := strconv.Atoi(match[1]) // The pattern matches only digits.
 	return &bar{Percent: percent, Level: neutral}
 }

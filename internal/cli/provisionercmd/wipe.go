@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -89,8 +88,7 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	if shown.Owner != "" {
 		what += " with the data of claim " + shown.Owner
 	}
-	reason, _, _ := strings.Cut(shown.Reason, lifecycle.WipeAdvice) // The user is following that advice.
-	question := fmt.Sprintf("%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, reason)
+	question := fmt.Sprintf("%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Cause())
 	if !cli.Confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), question) {
 		return errors.New("nothing was wiped (--yes wipes without asking)")
 	}

@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -127,6 +129,18 @@ func (p Progress) String() string {
 		return fmt.Sprintf("%s: %d so far", p.Step, p.Done)
 	}
 	return p.Step
+}
+
+var percentage = regexp.MustCompile(`: (\d{1,3})%$`)
+
+// PercentIn returns the percentage in a text that ends with [Progress.String], such as the message of an event.
+func PercentIn(text string) (percent int, ok bool) {
+	match := percentage.FindStringSubmatch(text)
+	if match == nil {
+		return 0, false
+	}
+	percent, err := strconv.Atoi(match[1])
+	return percent, err == nil
 }
 
 // A Report is the record of a verified wipe.

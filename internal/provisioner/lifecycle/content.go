@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -54,7 +55,7 @@ func held(f Facts, why string) Step {
 // An empty filesystem is known to be empty. A device only appears empty, because only its ends are
 // read, so its record takes precedence over the probe.
 func contentPolicy(f Facts) (_ settings.Policy, why string) {
-	const wipeIt = WipeAdvice + " to have it offered"
+	const wipeIt = wipeAdvice + " to have it offered"
 	r := f.Record
 	found := f.Findings
 	policy := f.Class.DirtyVolumePolicy
@@ -84,13 +85,22 @@ func contentPolicy(f Facts) (_ settings.Policy, why string) {
 	case found.Empty && policy != settings.Wipe:
 		return settings.Offer, ""
 	case isDevice && !f.Class.AllowsSignatures(found.Signatures):
-		return settings.Hold, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, WipeAdvice, found.Signatures)
+		return settings.Hold, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, wipeAdvice, found.Signatures)
 	}
-	return policy, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy", found.Content, WipeAdvice)
+	return policy, fmt.Sprintf("is not empty (%s)%s, or set dirtyVolumePolicy", found.Content, wipeAdvice)
 }
 
-// WipeAdvice begins the remedy at the end of the reason why an entry is held.
-const WipeAdvice = "; wipe it"
+// wipeAdvice begins the remedy at the end of the reason why an entry is held.
+const wipeAdvice = "; wipe it"
+
+// Cause returns Reason without the advice to wipe the entry. Only Reason crosses the control socket.
+func (s Status) Cause() string {
+	// The cause may quote a path or the content of a disk, so only the last occurrence counts.
+	if i := strings.LastIndex(s.Reason, wipeAdvice); i >= 0 {
+		return s.Reason[:i]
+	}
+	return s.Reason
+}
 
 // stateOfUnusable returns the state of an entry that failed with err. An entry that is not a volume
 // at all is ignored, and any other error means a broken disk.
