@@ -56,7 +56,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	}
 
 	snap.shares = workload.Count(slices.Concat(snap.pods, pending))
-	b.places.update(snap.pods, b.preempted, time.Now())
+	b.places.update(snap.pods, terminatingWorkloads(pods), b.preempted, time.Now())
 	if len(pending) > 0 {
 		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key) })
 	}

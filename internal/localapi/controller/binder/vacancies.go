@@ -1,7 +1,6 @@
 package binder
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -18,7 +18,9 @@ import (
 )
 
 // vacancyTimeout is how long a vacancy lasts. A vacancy is the place of a workload's pod after that pod has ended.
-// Some controllers create the replacement only then, when a waiting pod would have taken the place.
+// Some controllers create the replacement only then, when a waiting pod would have taken the place. The time begins
+// once no pod of the workload is terminating: the strategy Recreate waits for the slowest pod, and a StatefulSet
+// until its pod has left the API.
 const vacancyTimeout = 15 * time.Second
 
 // places remembers the pods on the node of the workloads that replace their pods.
@@ -27,12 +29,18 @@ type places map[types.UID]place
 type place struct {
 	pod         *corev1.Pod
 	vacantUntil time.Time // zero while the pod is on the node
+	// isExtended is set if a pod of the workload was terminating at the last update.
+	isExtended bool
 }
 
 // update records the pods on the node, and the end of the others. A victim of preemption loses its place.
-func (p places) update(pods []*corev1.Pod, preempted map[types.UID]bool, now time.Time) {
+// terminating are the workloads that have a terminating pod.
+func (p places) update(pods []*corev1.Pod, terminating sets.Set[workload.Key], preempted map[types.UID]bool, now time.Time) {
 	for uid, last := range p {
-		last.vacantUntil = cmp.Or(last.vacantUntil, now.Add(vacancyTimeout))
+		if !last.isVacant() || last.isExtended {
+			last.vacantUntil = now.Add(vacancyTimeout)
+		}
+		last.isExtended = terminating.Has(workload.Of(last.pod))
 		p[uid] = last
 	}
 	for _, pod := range pods {
@@ -46,6 +54,16 @@ func (p places) update(pods []*corev1.Pod, preempted map[types.UID]bool, now tim
 }
 
 func (p place) isVacant() bool { return !p.vacantUntil.IsZero() }
+
+func terminatingWorkloads(pods []*corev1.Pod) sets.Set[workload.Key] {
+	keys := sets.New[workload.Key]()
+	for _, pod := range pods {
+		if pod.DeletionTimestamp != nil {
+			keys.Insert(workload.Of(pod))
+		}
+	}
+	return keys
+}
 
 func isVictim(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {

@@ -125,6 +125,40 @@ func TestVacancy(t *testing.T) {
 	}
 }
 
+func TestVacancyOutlastsASlowTermination(t *testing.T) {
+	type pods = []*corev1.Pod
+	db := requesting("800m", onNode("db", 2))
+	extra := requesting("700m", waiting("extra", 1))
+	stopping := asTerminating(db[1])
+	stopped := stopping.DeepCopy()
+	stopped.Status.Phase = corev1.PodSucceeded
+
+	for name, meanwhile := range map[string]pods{
+		"both pods are slow":            {asTerminating(db[0]), stopping},
+		"one of two pods is slow":       {stopping},
+		"an ended pod stays in the API": {db[0], stopped},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStepper(t, &appsv1.ReplicaSet{
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}, Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(2))},
+				})
+				s.step(t, db)
+				remaining := slices.DeleteFunc(slices.Clone(meanwhile), func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil })
+				for i, onNode := range []pods{meanwhile, meanwhile, remaining} {
+					if got, _ := s.step(t, onNode, extra); len(got) > 0 {
+						t.Fatalf("step %d: got %v bound, want the places reserved", i, got)
+					}
+					time.Sleep(4 * vacancyTimeout)
+				}
+				if got, _ := s.step(t, remaining, extra); len(got) != 1 {
+					t.Errorf("got %v bound, want the vacancies to have ended", got)
+				}
+			})
+		})
+	}
+}
+
 func TestShortageIsDescribed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStepper(t)
