@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -25,7 +26,11 @@ func TestFailedApplicationIsAnError(t *testing.T) {
 				Name: "web", State: tt.state, LastGood: tt.lastGood, Message: "it does not work",
 				Workloads: []health.Object{{Kind: "Deployment", Namespace: "ns", Name: "web"}},
 			}}
-			expect(t, in, tt.want)
+			for _, p := range expect(t, in, tt.want) {
+				if p.Code == health.RolloutFailed && !strings.Contains(p.Hint, "on the host") {
+					t.Errorf("got the remedy %q, which blames the files for an unknown cause", p.Hint)
+				}
+			}
 		})
 	}
 }
