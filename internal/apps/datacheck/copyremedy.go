@@ -24,14 +24,12 @@ import (
 // undoRemedy begins the remedy of every loss.
 const undoRemedy = "undo or correct the edit"
 
-// DeferCopy returns [Result.Problems] without their commands if other problems hold the edit too. The stop would
+// WithoutCopy returns Problems without their commands, for an edit that other problems hold too. The stop would
 // cost downtime for a copy that releases nothing, and the workload might be unable to start again.
-func DeferCopy(losses, others []manifest.Problem) []manifest.Problem {
-	losses = slices.Clone(losses)
-	for i, p := range losses {
-		if len(others) > 0 && strings.HasPrefix(p.Hint, undoRemedy) {
-			losses[i].Hint = undoRemedy + "; to move the data, first solve the edit's other problems, and do not stop the application until then"
-		}
+func (r Result) WithoutCopy() []manifest.Problem {
+	losses := slices.Clone(r.Problems)
+	for i := range losses {
+		losses[i].Hint = undoRemedy + "; to move the data, first solve the edit's other problems, and do not stop the application until then"
 	}
 	return losses
 }

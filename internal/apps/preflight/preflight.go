@@ -91,7 +91,11 @@ type Findings struct {
 
 // Problems returns why the edit is held.
 func (f Findings) Problems() []manifest.Problem {
-	problems := slices.Concat(datacheck.DeferCopy(f.Data.Problems, f.holds), f.holds)
+	losses := f.Data.Problems
+	if len(f.holds) > 0 {
+		losses = f.Data.WithoutCopy()
+	}
+	problems := slices.Concat(losses, f.holds)
 	for _, r := range f.immutable {
 		problems = append(problems, r.Problems...)
 	}
