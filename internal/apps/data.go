@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // reviewInterval is how often the node checks whether data that an edit has left behind has changed.
@@ -107,9 +106,8 @@ func (a *application) leftBehindProblems() []health.Problem {
 			"if that is a mistake, save what the pods have written since, and undo the edit; "+
 				"otherwise nothing is needed, and this warning ends once the edit has worked for a day")
 		if at.Key != l.Workload && !helmchart.IsChart(at) {
-			p.Object = control.ApplicationObject(a.name)
-			p.Line, p.Column = 0, 0
-			p.Origin = health.Position{}
+			p = a.withoutDocument(p)
+			p.File = "" // after a rename, the workload has been in none of the present files
 		}
 
 		if i := slices.IndexFunc(problems, func(other health.Problem) bool { return other.Object == p.Object }); i >= 0 {

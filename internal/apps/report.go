@@ -291,15 +291,21 @@ func (a *application) failureProblem(code health.Code, what string, f *rollout.F
 
 	// An edit that only removes objects or moves tags has no document. A chart also stands for its values.
 	if f.Object == (health.Object{}) && len(a.editedDocuments()) == 0 && !helmchart.IsChart(at) {
-		p.Object = control.ApplicationObject(a.name)
-		p.Line, p.Column = 0, 0
-		p.Origin = health.Position{}
+		p = a.withoutDocument(p)
 		if filesOf(a.allDocuments()).Len() > 1 {
 			p.File = ""
 		}
 		return p
 	}
 	return a.attribute(p)
+}
+
+// withoutDocument turns the problem of a document into a problem of the application.
+func (a *application) withoutDocument(p health.Problem) health.Problem {
+	p.Object = control.ApplicationObject(a.name)
+	p.Line, p.Column = 0, 0
+	p.Origin = health.Position{}
+	return p
 }
 
 // attribute turns the problem of a rendered object into a problem of its HelmChart, which is what the owner edits.

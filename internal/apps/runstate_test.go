@@ -61,9 +61,9 @@ func TestLeftBehindNamesItsWorkload(t *testing.T) {
 	}
 	var got []string
 	for _, p := range a.leftBehindProblems() {
-		got = append(got, p.Object.Kind+" "+p.Object.Name)
+		got = append(got, p.Object.Kind+" "+p.Object.Name+" in "+p.File)
 	}
-	if diff := cmp.Diff(got, []string{"Deployment db", "Application shop"}); diff != "" {
+	if diff := cmp.Diff(got, []string{"Deployment db in shop.yaml", "Application shop in "}); diff != "" {
 		t.Errorf("objects of the warnings (-got +want):\n%s", diff)
 	}
 }
