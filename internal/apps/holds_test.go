@@ -106,6 +106,22 @@ func TestEveryCallerHolds(t *testing.T) {
 	}
 }
 
+// A stopped application has no serving pod to protect, so only its data can hold a start without an edit.
+func TestStartWithoutAnEdit(t *testing.T) {
+	for missing, wantHeld := range map[string]bool{"films": false, "data": true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			testkit.Must(t, n.Stop(t.Context(), "db"))
+			testkit.Must(t, os.Rename(n.dir+"/"+missing, n.dir+"/elsewhere"))
+			testkit.Must(t, n.Start(t.Context(), "db"))
+			time.Sleep(2 * quietTime)
+			if app := n.Applications()[0]; (app.State == string(revision.Held)) != wantHeld {
+				t.Errorf("without %s: got %+v, want held: %t", missing, app, wantHeld)
+			}
+		})
+	}
+}
+
 // TestEditsOfOneCommit makes two edits that each fit the node alone.
 func TestEditsOfOneCommit(t *testing.T) {
 	for cpu, want := range map[string]int{"900m": 0, "1200m": 1} {

@@ -66,7 +66,9 @@ func (c *Controller) revertDrift(ctx context.Context, a *application) error {
 	return nil
 }
 
-// Start undoes Stop, also one that is in progress or has failed.
+// Start undoes Stop, also one that is in progress or has failed. A pending edit passes its checks first. The
+// active revision passes only that of its data, in stoppeddata.go: the other checks protect serving pods, and
+// a hold would keep down the workloads that can start. A pod that cannot start reports its own cause.
 func (c *Controller) Start(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
 		a.cancelStop()
