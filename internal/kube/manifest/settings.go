@@ -39,6 +39,12 @@ func (s Settings) Has(field string) bool {
 	return v != nil && !v.isNull()
 }
 
+// A Documented is a type of settings whose fields are not in the API reference.
+type Documented interface {
+	// Reference returns the page that remedies refer to.
+	Reference() string
+}
+
 // ReadSettings checks a single-document file against the struct type T: every key must be a field
 // of T and appear once, and every value must have the field's type. The file name appears in
 // problems and selects JSON or YAML.
@@ -53,6 +59,7 @@ func ReadConfidentialSettings[T any](file string, data []byte) (Settings, []Prob
 }
 
 func readSettings[T any](d decoder, data []byte) (Settings, []Problem) {
+
 	var s Settings
 	file := d.file
 	data, err := textfile.DecodeConfig(data)

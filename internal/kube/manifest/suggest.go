@@ -135,9 +135,17 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 		return "", place
 	}
 	if len(names) > 12 {
-		return "", "remove it; see the API reference for the fields of " + cmp.Or(path, c.key.Kind, "this file")
+		return "", "remove it; see " + c.reference() + " for the fields of " + cmp.Or(path, c.key.Kind, "this file")
 	}
 	return "", "remove it, or write one of " + strings.Join(names, ", ")
+}
+
+// reference returns the page that lists the fields of the document.
+func (c *checker) reference() string {
+	if documented, ok := reflect.Zero(c.root).Interface().(Documented); ok {
+		return documented.Reference()
+	}
+	return "the API reference"
 }
 
 // hasField reports whether a struct has the first step of a path.

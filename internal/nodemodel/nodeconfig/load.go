@@ -23,6 +23,9 @@ type configFile struct {
 	Config
 }
 
+// Reference implements [manifest.Documented].
+func (configFile) Reference() string { return "docs/reference/configuration.md" }
+
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field
 // that is silently ignored. Its errors quote no value, since URLs and headers contain credentials.
 func Load(path string) (Config, error) {
@@ -108,7 +111,6 @@ func describe(p manifest.Problem) error {
 			return fmt.Errorf("line %d: %s is a field of KubeletConfiguration that this version does not support; remove it", p.Line, p.Field)
 		}
 	}
-	p.Hint = strings.Replace(p.Hint, "the API reference", "docs/reference/configuration.md", 1)
 	return fmt.Errorf("line %d: %s", p.Line, manifest.Problem{Field: p.Field, Message: p.Message, Hint: p.Hint})
 }
 

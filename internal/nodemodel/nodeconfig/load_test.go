@@ -26,6 +26,7 @@ func TestFileAsSaved(t *testing.T) {
 func TestErrorsHaveRemedies(t *testing.T) {
 	for text, want := range map[string]string{
 		"nodeNmae: a":                       `line 3: nodeNmae: unknown field; did you mean "nodeName"?`,
+		"xyzzy: a":                          "see docs/reference/configuration.md for the fields",
 		"podCidr: a":                        `did you mean "podCIDR"?`,
 		"maxPods: 20":                       `it belongs in "kubelet"`,
 		"kubelet: {resolveConf: a}":         `did you mean "resolvConf"?`,
