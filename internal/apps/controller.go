@@ -168,7 +168,7 @@ func New(cfg Config) *Controller {
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
-	c.stamper = stamper{cfg: cfg, wake: c.wake, running: &c.running}
+	c.stamper = stamper{cfg: cfg, wake: c.wake}
 	return c
 }
 
@@ -182,6 +182,7 @@ func (c *Controller) Update(set manifestdir.Set, prune bool) {
 // was written by a newer release.
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.running.Wait()
+	defer c.stamper.watches.Stop()
 	defer c.each(func(a *application) { a.answer(errors.New("the agent is stopping")) })
 	if err := c.load(); err != nil {
 		return err

@@ -32,6 +32,6 @@
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
 //
-// Run starts one goroutine for each running check, and two watches while a workload restarts on changes of
+// Run starts one goroutine for each running check, and up to two watches while a workload restarts on changes of
 // objects that are in no file.
 package apps

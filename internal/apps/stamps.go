@@ -13,17 +13,19 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
+	"strings"
 	"sync/atomic"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
 // A stamper computes the stamps of the workloads that have [rollout.RestartAnnotation]. A stamp is a digest
@@ -32,22 +34,22 @@ import (
 //
 // A stamp follows the documents that are applied. A held change does not change it, and a rollback restores it.
 type stamper struct {
-	cfg     Config
-	wake    notify.Signal
-	running *sync.WaitGroup
+	cfg  Config
+	wake notify.Signal
 
 	// key is the HMAC key of the stamps. It is nil until a workload needs it.
 	key []byte
 	// watched lists the ConfigMaps and Secrets that the workloads use and that no file defines.
 	watched atomic.Pointer[[]manifest.Key]
-	// cancel stops the watches. It is nil while no watch runs.
-	cancel context.CancelFunc
+	// watches has a watch for each kind among those.
+	watches rungroup.Set[string]
 }
 
 // stamps returns the stamp of each workload among docs that restarts on changes.
 func (s *stamper) stamps(ctx context.Context, docs []manifest.Document, snapshot snapshotFunc) (map[manifest.Key]string, error) {
 	var workloads []manifest.Document
 	var external []manifest.Key
+	kinds := sets.New[string]()
 	content := map[manifest.Key]rollout.Data{}
 	for _, d := range docs {
 		if !rollout.RestartsOnChange(d) {
@@ -59,13 +61,14 @@ func (s *stamper) stamps(ctx context.Context, docs []manifest.Document, snapshot
 				content[key] = rollout.DataOf(definition.Object)
 			} else if !slices.Contains(external, key) {
 				external = append(external, key)
+				kinds.Insert(key.Kind)
 			}
 		}
 	}
 
 	// The watches start first, so that no change after a read is missed.
 	s.watched.Store(&external)
-	s.setWatching(ctx, len(external) > 0)
+	s.watches.Sync(ctx, maps.Keys(kinds), s.watch)
 	for _, key := range external {
 		data, err := s.cfg.Cluster.Data(ctx, key)
 		if err != nil {
@@ -135,20 +138,7 @@ func digestOfConfig(key []byte, objects []manifest.Key, content map[manifest.Key
 	return hex.EncodeToString(mac.Sum(nil)[:8])
 }
 
-func (s *stamper) setWatching(ctx context.Context, active bool) {
-	switch {
-	case active && s.cancel == nil:
-		ctx, cancel := context.WithCancel(ctx)
-		s.cancel = cancel
-		s.running.Go(func() { s.watch(ctx, "ConfigMap", "configmaps") })
-		s.running.Go(func() { s.watch(ctx, "Secret", "secrets") })
-	case !active && s.cancel != nil:
-		s.cancel()
-		s.cancel = nil
-	}
-}
-
-func (s *stamper) watch(ctx context.Context, kind, resource string) {
+func (s *stamper) watch(ctx context.Context, kind string) {
 	type object = *metav1.PartialObjectMetadata
 	onChange := func(obj object) {
 		if slices.Contains(*s.watched.Load(), manifest.Key{Kind: kind, Namespace: obj.Namespace, Name: obj.Name}) {
@@ -156,7 +146,7 @@ func (s *stamper) watch(ctx context.Context, kind, resource string) {
 		}
 	}
 	listwatch.New(listwatch.Config[object]{
-		Source: listwatch.Typed[object](s.cfg.Metadata.Resource(v1.SchemeGroupVersion.WithResource(resource))),
+		Source: listwatch.Typed[object](s.cfg.Metadata.Resource(v1.SchemeGroupVersion.WithResource(strings.ToLower(kind) + "s"))),
 		Sink: &listwatch.Funcs[object]{
 			Keep:      listwatch.DropManagedFields[object],
 			OnReplace: func([]object) { s.wake.Notify() },

@@ -48,6 +48,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
 const (
@@ -215,8 +216,8 @@ func (a *Applier) Run(ctx context.Context) error {
 		return err
 	}
 	a.marks.setUnmarked(a.accepted.unmarked)
-	watches := watchSet{client: a.metadata, cfg: a.cfg, changed: a.wake}
-	defer watches.stop()
+	var watches rungroup.Set[watchKey]
+	defer watches.Stop()
 
 	var retryDue, deadline <-chan time.Time
 	for attempt := 1; ; attempt++ {
@@ -246,7 +247,7 @@ func (a *Applier) Run(ctx context.Context) error {
 			continue
 		}
 
-		watches.update(ctx, r.watches)
+		watches.Sync(ctx, maps.Keys(r.watches), a.runWatch)
 		a.report(r.problems)
 		a.warn(r.warnings)
 		a.publishProgress(r)

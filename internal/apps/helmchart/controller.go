@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/metadata"
@@ -26,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
 // Config configures a Controller. All fields are required.
@@ -152,8 +154,9 @@ func (c *Controller) OnImagesImported() {
 func (c *Controller) Run(ctx context.Context) error {
 	c.cleanWorkDir.Do(c.removeWorkDir)
 	defer c.running.Wait()
-	secrets := secretWatch{Controller: c}
-	objects := objectWatches{Controller: c}
+	var secrets, objects rungroup.Set[schema.GroupVersionResource]
+	defer secrets.Stop()
+	defer objects.Stop()
 	var due <-chan time.Time
 	failures := 0
 	for {
@@ -169,7 +172,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		}
 
 		r := &round{Controller: c, desired: c.desired.Load(), now: time.Now()}
-		secrets.setActive(ctx, len(r.desired.charts) > 0)
+		secrets.Sync(ctx, slices.Values(r.desired.secretResources()), c.watchSecrets)
 		if err := r.reconcile(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Log.Warn("cannot reconcile Helm releases", "err", err)
 			failures++
@@ -177,7 +180,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		} else {
 			failures = 0
 		}
-		objects.update(ctx)
+		objects.Sync(ctx, slices.Values(c.objectResources()), c.watchObjects)
 
 		due = nil
 		if r.next > 0 {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
@@ -15,52 +16,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A secretWatch signals changes of revisions, and of the Secrets that charts name.
-type secretWatch struct {
-	*Controller
-	cancel context.CancelFunc // nil while it is inactive
-}
-
-// setActive starts or stops the watch. The Controller's Run waits for its goroutine.
-func (w *secretWatch) setActive(ctx context.Context, active bool) {
-	switch {
-	case active && w.cancel == nil:
-		ctx, cancel := context.WithCancel(ctx)
-		w.cancel = cancel
-		w.running.Go(func() { w.run(ctx) })
-	case !active && w.cancel != nil:
-		w.cancel()
-		w.cancel = nil
+// secretResources returns the resource of Secrets, or none while there are no charts to watch it for.
+func (d *desiredState) secretResources() []schema.GroupVersionResource {
+	if len(d.charts) == 0 {
+		return nil
 	}
+	return []schema.GroupVersionResource{corev1.SchemeGroupVersion.WithResource("secrets")}
 }
 
-func (w *secretWatch) run(ctx context.Context) {
+// watchSecrets signals changes of revisions, and of the Secrets that charts name.
+func (c *Controller) watchSecrets(ctx context.Context, resource schema.GroupVersionResource) {
 	type secret = *metav1.PartialObjectMetadata
 	listwatch.New(listwatch.Config[secret]{
-		Source: listwatch.Typed[secret](w.secrets),
+		Source: listwatch.Typed[secret](c.metadata.Resource(resource)),
 		Sink: &listwatch.Funcs[secret]{
 			Keep:      listwatch.DropManagedFields[secret],
-			OnReplace: func([]secret) { w.onValuesChanged() },
-			OnPut:     w.onChange,
-			OnDelete:  w.onChange,
+			OnReplace: func([]secret) { c.onValuesChanged() },
+			OnPut:     c.onSecretChanged,
+			OnDelete:  c.onSecretChanged,
 		},
 	}).Run(ctx) // a reconcile reports the errors of the same resource
 }
 
-func (w *secretWatch) onChange(secret *metav1.PartialObjectMetadata) {
+func (c *Controller) onSecretChanged(secret *metav1.PartialObjectMetadata) {
 	if secret.Labels["owner"] == "helm" {
-		w.changed.Notify()
+		c.changed.Notify()
 	}
-	for _, ch := range w.desired.Load().charts {
+	for _, ch := range c.desired.Load().charts {
 		if ch.namespace() == secret.Namespace && ch.namesSecret(secret.Name) {
-			w.onValuesChanged()
+			c.onValuesChanged()
 		}
 	}
 }
 
-func (w *secretWatch) onValuesChanged() {
-	w.inputChanged.Notify()
-	w.valuesChanged.Notify()
+func (c *Controller) onValuesChanged() {
+	c.inputChanged.Notify()
+	c.valuesChanged.Notify()
 }
 
 func (c *chart) namesSecret(name string) bool {
@@ -71,37 +62,15 @@ func (c *chart) namesSecret(name string) bool {
 	return slices.ContainsFunc(valuesSecrets, func(s valuesSecret) bool { return s.Name == name })
 }
 
-// objectWatches notice the deletion of the objects of releases. There is one watch for each resource.
-type objectWatches struct {
-	*Controller
-	cancel map[schema.GroupVersionResource]context.CancelFunc
+// objectResources returns the resources of the objects of all releases.
+func (c *Controller) objectResources() (resources []schema.GroupVersionResource) {
+	for _, state := range c.releases {
+		resources = append(resources, state.objects.resources...)
+	}
+	return resources
 }
 
-// update starts and stops watches, so that exactly the resources of the releases' objects are watched.
-func (w *objectWatches) update(ctx context.Context) {
-	next := map[schema.GroupVersionResource]context.CancelFunc{}
-	for _, state := range w.releases {
-		for _, resource := range state.objects.resources {
-			next[resource] = w.cancel[resource]
-		}
-	}
-
-	for resource, cancel := range w.cancel {
-		if next[resource] == nil {
-			cancel()
-		}
-	}
-
-	for resource := range next {
-		if next[resource] == nil {
-			ctx, cancel := context.WithCancel(ctx)
-			next[resource] = cancel
-			w.running.Go(func() { w.watchObjects(ctx, resource) })
-		}
-	}
-	w.cancel = next
-}
-
+// watchObjects notices the deletion of the objects of releases.
 func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVersionResource) {
 	type object = *metav1.PartialObjectMetadata
 	listwatch.New(listwatch.Config[object]{
@@ -110,13 +79,13 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 		Sink: &listwatch.Funcs[object]{
 			Keep: listwatch.DropManagedFields[object],
 			OnReplace: func([]object) {
-				c.deletions.addUnknown() // an object may have been deleted before the watch began
+				c.deletions.add(deletedObject{}) // an object may have been deleted before the watch began
 				c.changed.Notify()
 			},
 			OnPut: func(object) {},
 			OnDelete: func(obj object) {
 				if release := applier.ReleaseOf(obj); release.Name != "" {
-					c.deletions.add(release, obj.Name)
+					c.deletions.add(deletedObject{release, obj.Name})
 					c.changed.Notify()
 				}
 			},
@@ -124,55 +93,45 @@ func (c *Controller) watchObjects(ctx context.Context, resource schema.GroupVers
 	}).Run(ctx) // a reconcile reports the errors of the same resource
 }
 
-// deletions records the releases that have lost an object since the last reconcile. It is safe for concurrent use.
+// A deletedObject is an object that a release has lost. The zero value stands for any object of any release.
+type deletedObject struct {
+	release types.NamespacedName
+	name    string
+}
+
+// deletions records the deleted objects since the last reconcile. It is safe for concurrent use.
 type deletions struct {
-	mu       sync.Mutex // guards the fields below
-	releases []types.NamespacedName
-	// names are the names of the deleted objects. Another release may list such an object too.
-	names []string
-	// unknown is set if a watch may have missed a deletion, so that any release may have lost an object.
-	unknown bool
+	mu      sync.Mutex // guards the field below
+	objects []deletedObject
 }
 
-func (d *deletions) add(release types.NamespacedName, name string) {
+func (d *deletions) add(object deletedObject) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.names = append(d.names, name)
-	if !slices.Contains(d.releases, release) {
-		d.releases = append(d.releases, release)
-	}
+	d.objects = append(d.objects, object)
 }
 
-func (d *deletions) addUnknown() {
+func (d *deletions) take() []deletedObject {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.unknown = true
-}
-
-func (d *deletions) take() (releases []types.NamespacedName, names []string, unknown bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	releases = d.releases
-	names = d.names
-	unknown = d.unknown
-	d.releases = nil
-	d.names = nil
-	d.unknown = false
-	return releases, names, unknown
+	objects := d.objects
+	d.objects = nil
+	return objects
 }
 
 // noteDeletions marks the objects of the affected releases for verification. A deletion is also the remedy
 // for an immutable field, so it ends the backoff of a failed step.
 func (r *round) noteDeletions() {
-	releases, names, unknown := r.deletions.take()
-	wasDeleted := func(key manifest.Key) bool { return slices.Contains(names, key.Name) }
-	for release, state := range r.releases {
-		isAffected := slices.Contains(releases, release)
-		if isAffected || unknown || slices.ContainsFunc(state.objects.keys, wasDeleted) {
-			state.objects.verified = false
-		}
-		if isAffected && state.err != nil {
-			state.notBefore = time.Time{}
+	for _, deleted := range r.deletions.take() {
+		for release, state := range r.releases {
+			// Another release may list the object too.
+			isListed := slices.ContainsFunc(state.objects.keys, func(key manifest.Key) bool { return key.Name == deleted.name })
+			if release == deleted.release || isListed || deleted == (deletedObject{}) {
+				state.objects.verified = false
+			}
+			if release == deleted.release && state.err != nil {
+				state.notBefore = time.Time{}
+			}
 		}
 	}
 }

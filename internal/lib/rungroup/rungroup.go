@@ -3,7 +3,7 @@
 //
 // A component may signal readiness, in which case the next one starts only after that. A Group is
 // built by one goroutine and run once. Run starts one goroutine per component and waits for all of
-// them.
+// them. A [Set] is for goroutines that come and go.
 package rungroup
 
 import (
