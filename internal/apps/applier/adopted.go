@@ -2,6 +2,7 @@ package applier
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes/scheme"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
@@ -28,7 +28,7 @@ import (
 func (r *round) release(ctx context.Context, key manifest.Key, obj *object) error {
 	// With the UID, the patch cannot change another object of the same name.
 	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"labels":{%q:null},"annotations":{%q:null,%q:null}}}`, obj.UID, Label, FileAnnotation, MarkAnnotation)
-	if _, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+	if _, err := r.mergePatch(ctx, key, json.RawMessage(patch)); err != nil {
 		return err
 	}
 	r.cfg.Log.Info("keeping an object that was removed from the manifest directory, because it existed before its file", "object", key.String())

@@ -26,6 +26,7 @@
 package applier
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -37,8 +38,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
@@ -101,24 +102,18 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Remember == 0 {
-		c.Remember = 5 * time.Minute
-	}
-	if c.Retry == 0 {
-		c.Retry = 250 * time.Millisecond
-	}
-	if c.MaxRetry == 0 {
-		c.MaxRetry = time.Minute
-	}
+	c.Remember = cmp.Or(c.Remember, 5*time.Minute)
+	c.Retry = cmp.Or(c.Retry, 250*time.Millisecond)
+	c.MaxRetry = cmp.Or(c.MaxRetry, time.Minute)
 	return c
 }
 
 // An Applier applies documents to the API.
 type Applier struct {
-	cfg       Config
-	discovery *discovery.DiscoveryClient
-	metadata  metadata.Interface
-	dynamic   dynamic.Interface
+	cfg      Config
+	typed    *kubernetes.Clientset
+	metadata metadata.Interface
+	dynamic  dynamic.Interface
 
 	desired atomic.Pointer[Desired]
 	// handedOver is set when Helm has handed an object over; see [Applier.DeleteForHelm]. The object's
@@ -175,7 +170,7 @@ func New(cfg Config) (*Applier, error) {
 		accepted:   newAcceptedSet(cfg.StateFile),
 		applied:    map[manifest.Key]applied{},
 	}
-	a.tombstones = newTombstones(a.cfg)
+	a.tombstones = loadTombstones(a.cfg)
 
 	api := rest.CopyConfig(cfg.API)
 	api.QPS = -1 // requests are sequential, which is limit enough
@@ -186,9 +181,9 @@ func New(cfg Config) (*Applier, error) {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 
-	a.discovery, err = discovery.NewDiscoveryClientForConfigAndClient(api, client)
+	a.typed, err = kubernetes.NewForConfigAndClient(api, client)
 	if err != nil {
-		return nil, fmt.Errorf("create the discovery client: %w", err)
+		return nil, fmt.Errorf("create the typed client: %w", err)
 	}
 	a.metadata, err = metadata.NewForConfigAndClient(api, client)
 	if err != nil {
@@ -215,7 +210,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	if err := a.accepted.load(a.cfg.Log); err != nil {
 		return err
 	}
-	a.marks.setUnmarked(a.accepted.unmarked)
+	a.marks.unmarked.Store(new(a.accepted.unmarked))
 	var watches rungroup.Set[watchKey]
 	defer watches.Stop()
 

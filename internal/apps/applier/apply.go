@@ -163,8 +163,12 @@ func (r *round) update(ctx context.Context, gvr schema.GroupVersionResource, key
 
 	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
 	result, err := serverSideApply(ctx, client, obj)
-	if strategy := staleStrategy(obj, err); strategy != "" {
-		result, err = switchStrategy(ctx, client, obj, strategy)
+	if field := staleStrategy(obj, err); field != "" {
+		strategyType, _, _ := unstructured.NestedString(obj.Object, "spec", field, "type")
+		if err := r.setStrategy(ctx, key, field, strategyType); err != nil {
+			return "", err
+		}
+		result, err = serverSideApply(ctx, client, obj) // it fails once if obj has a resource version; see yieldReplicas
 	}
 	// A change of an immutable field replaces a Job, and an object that was retained only in case its
 	// document returned.

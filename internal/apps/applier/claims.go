@@ -2,9 +2,9 @@ package applier
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -26,7 +27,7 @@ func (s session) retainTemplateSizes(ctx context.Context, key manifest.Key, obj 
 	if kindOf(key) != statefulSetKind {
 		return nil
 	}
-	live, err := get[appsv1.StatefulSet](ctx, s, key)
+	live, err := s.typed.AppsV1().StatefulSets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
@@ -67,7 +68,7 @@ func (r *round) syncClaims(ctx context.Context) error {
 			add(name, field, -1)
 		}
 		for i, template := range claimTemplates(d) {
-			add(template.Name+"-"+d.Key.Name+anyOrdinal, fmt.Sprintf("spec.volumeClaimTemplates[%d]", i), i)
+			add(claimPattern(template, d.Key.Name), fmt.Sprintf("spec.volumeClaimTemplates[%d]", i), i)
 		}
 	}
 	if len(uses) == 0 {
@@ -75,31 +76,20 @@ func (r *round) syncClaims(ctx context.Context) error {
 	}
 
 	r.watch(claimKind, anyChange)
-	claims, err := r.listClaims(ctx)
+	claims, err := cachedlist.List[*corev1.PersistentVolumeClaim](ctx, r.cfg.Cache, r.resources[claimKind].gvr, r.typed.CoreV1().PersistentVolumeClaims("").List)
 	if err != nil {
 		return err
 	}
 	for _, claim := range claims {
 		for _, name := range slices.Compact([]string{claim.Name, withAnyOrdinal(claim.Name)}) {
 			for _, use := range uses[types.NamespacedName{Namespace: claim.Namespace, Name: name}] {
-				if err := r.syncClaim(ctx, use, &claim); err != nil {
-					r.failed(ctx, keyOf(claimKind, &claim).String(), err)
+				if err := r.syncClaim(ctx, use, claim); err != nil {
+					r.failed(ctx, keyOf(claimKind, claim).String(), err)
 				}
 			}
 		}
 	}
 	return nil
-}
-
-func (r *round) listClaims(ctx context.Context) (claims []corev1.PersistentVolumeClaim, err error) {
-	cached, ok := r.cfg.Cache.Get(ctx, r.resources[claimKind].gvr)
-	if !ok {
-		return listTyped[corev1.PersistentVolumeClaim](ctx, r.session, claimKind, "")
-	}
-	for _, obj := range cached {
-		claims = append(claims, *obj.(*corev1.PersistentVolumeClaim))
-	}
-	return claims, nil
 }
 
 // anyOrdinal stands for the end of the name of a StatefulSet's claim.
@@ -149,13 +139,9 @@ func claimTemplates(d manifest.Document) []corev1.PersistentVolumeClaim {
 	return nil
 }
 
-// templateOf returns the index of the StatefulSet's template that a claim is named after, or -1.
-func templateOf(claim, set string, templates []corev1.PersistentVolumeClaim) int {
-	return slices.IndexFunc(templates, func(template corev1.PersistentVolumeClaim) bool {
-		ordinal, ok := strings.CutPrefix(claim, template.Name+"-"+set+"-")
-		_, err := strconv.ParseUint(ordinal, 10, 32)
-		return ok && err == nil
-	})
+// claimPattern returns the result of withAnyOrdinal for the claims of a StatefulSet's template.
+func claimPattern(template corev1.PersistentVolumeClaim, set string) string {
+	return template.Name + "-" + set + anyOrdinal
 }
 
 // expandClaim raises a claim's request to the size in its template.
@@ -167,7 +153,7 @@ func (r *round) expandClaim(ctx context.Context, d manifest.Document, templateIn
 
 	key := keyOf(claimKind, claim)
 	patch := fmt.Appendf(nil, `{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
-	_, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager})
+	_, err := r.mergePatch(ctx, key, json.RawMessage(patch))
 	switch {
 	case err == nil:
 		r.cfg.Log.Info("expanded a claim to the size in its template", "object", key.String(), "to", size.String())
@@ -185,7 +171,7 @@ func (r *round) expandClaim(ctx context.Context, d manifest.Document, templateIn
 
 // warnDeleting warns that only a running pod keeps a deleted claim in existence.
 func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field string, claim *corev1.PersistentVolumeClaim) error {
-	pv, err := get[corev1.PersistentVolume](ctx, r.session, manifest.Key{Kind: volumeKind.Kind, Name: claim.Spec.VolumeName})
+	pv, err := r.typed.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/component-helpers/storage/volume"
 
@@ -40,16 +40,12 @@ func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (
 		return hasVolume, nil
 	}
 
-	volumes, err := listTyped[corev1.PersistentVolume](ctx, r.session, volumeKind, "")
+	volumes, err := r.typed.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return "", err
 	}
-	for _, pv := range volumes {
-		ref := pv.Spec.ClaimRef
-		if ref == nil {
-			continue
-		}
-		if ref.Namespace == key.Namespace && ref.Name == key.Name {
+	for _, pv := range volumes.Items {
+		if ref := pv.Spec.ClaimRef; ref != nil && ref.Namespace == key.Namespace && ref.Name == key.Name {
 			r.watch(volumeKind, anyChange)
 			return hasVolume, nil
 		}
@@ -59,7 +55,7 @@ func (r *round) checkClaim(ctx context.Context, key manifest.Key, obj *object) (
 
 // checkVolume retains a volume whose claim exists.
 func (r *round) checkVolume(ctx context.Context, key manifest.Key) (reason string, err error) {
-	pv, err := get[corev1.PersistentVolume](ctx, r.session, key)
+	pv, err := r.typed.CoreV1().PersistentVolumes().Get(ctx, key.Name, metav1.GetOptions{})
 	if err != nil {
 		return "", err
 	}

@@ -2,16 +2,15 @@ package applier
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -77,30 +76,35 @@ func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedNam
 	if err != nil {
 		return nil, err
 	}
-	statefulSets, err := listTyped[appsv1.StatefulSet](ctx, s, statefulSetKind, "")
+	statefulSets, err := s.typed.AppsV1().StatefulSets("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
-	pods, err := listTyped[corev1.Pod](ctx, s, podKind, "")
+	pods, err := s.typed.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
-	statefulSets = slices.DeleteFunc(statefulSets, func(set appsv1.StatefulSet) bool { return !isMember(&set) })
+	patterns := sets.New[string]()
+	for _, set := range statefulSets.Items {
+		for _, template := range set.Spec.VolumeClaimTemplates {
+			if isMember(&set) {
+				patterns.Insert(set.Namespace + "/" + claimPattern(template, set.Name))
+			}
+		}
+	}
 
 	names := sets.New[string]()
 	for _, claim := range claims {
 		if isEphemeral(&claim) {
 			continue
 		}
-		generated := slices.ContainsFunc(statefulSets, func(set appsv1.StatefulSet) bool {
-			return set.Namespace == claim.Namespace && templateOf(claim.Name, set.Name, set.Spec.VolumeClaimTemplates) >= 0
-		})
+		generated := patterns.Has(claim.Namespace + "/" + withAnyOrdinal(claim.Name))
 		labelled := claim.Namespace == release.Namespace && claim.Labels["app.kubernetes.io/instance"] == release.Name
 		if generated || labelled || isMember(&claim) {
 			names.Insert(claim.Namespace + "/" + claim.Name)
 		}
 	}
-	for _, pod := range pods {
+	for _, pod := range pods.Items {
 		if writesHostData(&pod) && isMember(&pod) {
 			names.Insert(hostData)
 		}
@@ -245,22 +249,13 @@ func (s session) handOver(ctx context.Context, key manifest.Key, obj *object, cl
 		return nil // Run prunes it, and an apply would remove the fields of its former document
 	}
 
-	gvr := s.resources[kindOf(key)].gvr
-	patch, err := json.Marshal(map[string]any{
-		"apiVersion": gvr.GroupVersion().String(),
-		"kind":       key.Kind,
-		"metadata": map[string]any{
-			"name":        key.Name,
-			"uid":         obj.UID,
-			"labels":      map[string]string{Label: LabelValue},
-			"annotations": map[string]string{claimsAnnotation: strings.Join(claims, ","), MarkAnnotation: s.marks.of(key.Namespace, key.Name)},
-		},
-	})
-	if err != nil {
-		return err
-	}
-	opts := metav1.PatchOptions{FieldManager: Manager, Force: new(true)}
-	if _, err := s.client(key).Patch(ctx, key.Name, types.ApplyPatchType, patch, opts); err != nil {
+	marked := &unstructured.Unstructured{}
+	marked.SetGroupVersionKind(s.resources[kindOf(key)].gvr.GroupVersion().WithKind(key.Kind))
+	marked.SetName(key.Name)
+	marked.SetUID(obj.UID)
+	marked.SetLabels(map[string]string{Label: LabelValue})
+	marked.SetAnnotations(map[string]string{claimsAnnotation: strings.Join(claims, ","), MarkAnnotation: s.marks.of(key.Namespace, key.Name)})
+	if _, err := serverSideApply(ctx, s.client(key), marked); err != nil {
 		return err
 	}
 
@@ -318,11 +313,8 @@ func (c catalog) kindFor(resource schema.GroupResource) (schema.GroupKind, bool)
 // AcceptsGroup reports whether an Applier's state file has a document of an API group.
 func AcceptsGroup(stateFile, group string) bool {
 	saved, _ := readState(stateFile) // Run reports the error
-	return slices.ContainsFunc(saved.Documents, func(d savedDocument) bool {
-		var meta metav1.TypeMeta
-		if err := json.Unmarshal(d.Written, &meta); err != nil {
-			return false
-		}
-		return meta.GroupVersionKind().Group == group
+	return slices.ContainsFunc(saved.Documents, func(sd savedDocument) bool {
+		d, err := sd.document()
+		return err == nil && d.Key.Group == group
 	})
 }

@@ -70,11 +70,7 @@ func (s session) leaveToDocument(ctx context.Context, key manifest.Key, obj *obj
 	if !d.Uninstall && !storesData(kindOf(key)) {
 		metadata["annotations"] = map[string]any{releaseNameAnnotation: nil, releaseNamespaceAnnotation: nil}
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": metadata})
-	if err != nil {
-		return err
-	}
-	if _, err := s.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+	if err := s.patchMetadata(ctx, key, metadata); err != nil {
 		return err
 	}
 	s.cfg.Log.Info("a document has taken an object over from a Helm release", "object", key.String(), "name", d.Release.String())
@@ -99,16 +95,13 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 
 	isOwnEntry := func(m metav1.ManagedFieldsEntry) bool { return m.Manager == Manager }
 	managers := slices.DeleteFunc(slices.Clone(obj.ManagedFields), isOwnEntry)
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	err = r.patchMetadata(ctx, key, map[string]any{
 		"resourceVersion": obj.ResourceVersion,
 		"labels":          map[string]any{Label: nil},
 		"annotations":     map[string]any{FileAnnotation: nil, MarkAnnotation: nil},
 		"managedFields":   managers,
-	}})
+	})
 	if err != nil {
-		return false, err
-	}
-	if _, err := r.client(key).Patch(ctx, key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
 		return false, err
 	}
 

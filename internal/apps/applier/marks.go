@@ -6,11 +6,11 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
-	"sync"
+	"sync/atomic"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 )
 
 // marks tells the objects that this node has applied from copies of them. A backup tool restores labels,
@@ -20,19 +20,16 @@ import (
 //
 // marks is safe for concurrent use.
 type marks struct {
-	mu sync.Mutex // guards the fields below
-	// store is the UID of the namespace kube-system, which cannot be deleted. It is "" before the first session.
-	store types.UID
+	// store is the UID of the namespace kube-system, which cannot be deleted. It is nil before the first session.
+	store atomic.Pointer[types.UID]
 	// unmarked lists the objects that releases before 0.7.0 have applied, and that the first reconcile after the
-	// upgrade has not marked. It is nil until that reconcile.
-	unmarked []types.UID
+	// upgrade has not marked. The list is nil until that reconcile.
+	unmarked atomic.Pointer[[]types.UID]
 }
 
 // of returns the mark for a name.
 func (m *marks) of(namespace, name string) string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%s", m.store, namespace, name))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%s", ptr.Deref(m.store.Load(), ""), namespace, name))
 	return hex.EncodeToString(sum[:8])
 }
 
@@ -41,40 +38,20 @@ func (m *marks) isOriginal(obj *object) bool {
 	if mark, ok := obj.Annotations[MarkAnnotation]; ok {
 		return mark == m.of(obj.Namespace, obj.Name)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.unmarked == nil || slices.Contains(m.unmarked, obj.UID)
-}
-
-func (m *marks) hasStore() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.store != ""
-}
-
-func (m *marks) setStore(uid types.UID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.store = uid
-}
-
-func (m *marks) setUnmarked(uids []types.UID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.unmarked = uids
+	unmarked := ptr.Deref(m.unmarked.Load(), nil)
+	return unmarked == nil || slices.Contains(unmarked, obj.UID)
 }
 
 // identifyStore reads the identity of the store, unless it is known.
 func (a *Applier) identifyStore(ctx context.Context) error {
-	if a.marks.hasStore() {
+	if a.marks.store.Load() != nil {
 		return nil
 	}
-	namespaces := a.metadata.Resource(corev1.SchemeGroupVersion.WithResource("namespaces"))
-	system, err := namespaces.Get(ctx, metav1.NamespaceSystem, metav1.GetOptions{})
+	system, err := a.typed.CoreV1().Namespaces().Get(ctx, metav1.NamespaceSystem, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("get namespace %s: %w", metav1.NamespaceSystem, err)
 	}
-	a.marks.setStore(system.UID)
+	a.marks.store.Store(new(system.UID))
 	return nil
 }
 
@@ -101,5 +78,5 @@ func (r *round) recordUnmarked() {
 	}
 	slices.Sort(uids)
 	r.accepted.setUnmarked(uids)
-	r.marks.setUnmarked(uids)
+	r.marks.unmarked.Store(&uids)
 }

@@ -87,24 +87,27 @@ type dependent struct {
 	refs []metav1.OwnerReference
 }
 
-// find returns the descendants of a kind, except the claims of ephemeral volumes.
+// find returns the descendants of some kinds, except the claims of ephemeral volumes.
 // An empty namespace means all namespaces.
-func (a ancestry) find(ctx context.Context, kind schema.GroupKind, namespace string) ([]dependent, error) {
-	objects, err := a.list(ctx, kind, namespace)
-	if err != nil {
-		return nil, err
-	}
+func (a ancestry) find(ctx context.Context, namespace string, kinds ...schema.GroupKind) ([]dependent, error) {
 	var found []dependent
-	for _, obj := range objects {
-		if kind == claimKind && isEphemeral(&obj) {
-			continue
-		}
-		refs, err := a.refsToRoot(ctx, &obj)
+	for _, kind := range kinds {
+		objects, err := a.list(ctx, kind, namespace)
 		if err != nil {
 			return nil, err
 		}
-		if len(refs) > 0 {
-			found = append(found, dependent{key: keyOf(kind, &obj), obj: &obj, refs: refs})
+
+		for _, obj := range objects {
+			if kind == claimKind && isEphemeral(&obj) {
+				continue
+			}
+			refs, err := a.refsToRoot(ctx, &obj)
+			if err != nil {
+				return nil, err
+			}
+			if len(refs) > 0 {
+				found = append(found, dependent{key: keyOf(kind, &obj), obj: &obj, refs: refs})
+			}
 		}
 	}
 	return found, nil
@@ -119,21 +122,6 @@ func isEphemeral(claim metav1.Object) bool {
 	return strings.HasPrefix(claim.GetName(), pod.Name+"-")
 }
 
-// ownsAny reports whether deleting owner would delete an object of one of the namespaced kinds.
-func (s session) ownsAny(ctx context.Context, owner *object, kinds ...schema.GroupKind) (bool, error) {
-	descendants := s.descendantsOf(owner)
-	for _, kind := range kinds {
-		found, err := descendants.find(ctx, kind, owner.Namespace)
-		if err != nil {
-			return false, err
-		}
-		if len(found) > 0 {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
 // detachData removes the owner references through which deleting owner would reach
 // data. It returns errPending if it changed anything, so that owner is deleted only
 // after a check that finds nothing.
@@ -143,7 +131,11 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 	if err != nil {
 		return err
 	}
-	data, err := descendants.findData(ctx, owner.Namespace)
+	dataKinds := []schema.GroupKind{claimKind}
+	if owner.Namespace == "" { // only such an owner can have cluster-scoped dependents
+		dataKinds = append(dataKinds, volumeKind, namespaceKind, crdKind)
+	}
+	data, err := descendants.find(ctx, owner.Namespace, dataKinds...)
 	if err != nil {
 		return err
 	}
@@ -152,7 +144,7 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 	}
 
 	// A generated password is as necessary as the data that it protects.
-	secrets, err := descendants.find(ctx, secretKind, owner.Namespace)
+	secrets, err := descendants.find(ctx, owner.Namespace, secretKind)
 	if err != nil {
 		return err
 	}
@@ -170,35 +162,18 @@ func (s session) detachData(ctx context.Context, owner *object) error {
 	return nil
 }
 
-// findData returns the descendants whose deletion can destroy data.
-func (a ancestry) findData(ctx context.Context, namespace string) ([]dependent, error) {
-	kinds := []schema.GroupKind{claimKind}
-	if namespace == "" { // only such an owner can have cluster-scoped dependents
-		kinds = append(kinds, volumeKind, namespaceKind, crdKind)
-	}
-	var data []dependent
-	for _, kind := range kinds {
-		found, err := a.find(ctx, kind, namespace)
-		if err != nil {
-			return nil, err
-		}
-		data = append(data, found...)
-	}
-	return data, nil
-}
-
 // retainSetClaims sets the claim retention policy to Retain in each StatefulSet that has claim templates
 // and is a root or descends from a root. With the policy Delete, the StatefulSet controller would attach
 // the claims again. retainSetClaims returns the number of these StatefulSets, or errPending until the
 // controller has observed their current specs.
 func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count int, err error) {
-	sets, err := listTyped[appsv1.StatefulSet](ctx, a.session, statefulSetKind, namespace)
+	sets, err := a.typed.AppsV1().StatefulSets(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return 0, err
 	}
 
 	pending := false
-	for _, set := range sets {
+	for _, set := range sets.Items {
 		refs, err := a.refsToRoot(ctx, &set)
 		if err != nil {
 			return 0, err
@@ -218,8 +193,7 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 		}
 
 		const retain = `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}`
-		client := a.client(keyOf(statefulSetKind, &set))
-		if _, err := client.Patch(ctx, set.Name, types.MergePatchType, []byte(retain), metav1.PatchOptions{FieldManager: Manager}); err != nil {
+		if _, err := a.mergePatch(ctx, keyOf(statefulSetKind, &set), json.RawMessage(retain)); err != nil {
 			return 0, err
 		}
 		pending = true
@@ -232,25 +206,16 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 
 func deletesClaims(policy *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy) bool {
 	const remove = appsv1.DeletePersistentVolumeClaimRetentionPolicyType
-	if policy == nil {
-		return false
-	}
-	return policy.WhenDeleted == remove || policy.WhenScaled == remove
+	return policy != nil && (policy.WhenDeleted == remove || policy.WhenScaled == remove)
 }
 
 // detach removes the references that make an object a dependent.
 func (s session) detach(ctx context.Context, d dependent) error {
-	leadsToRoot := func(ref metav1.OwnerReference) bool {
-		return slices.ContainsFunc(d.refs, func(o metav1.OwnerReference) bool { return o.UID == ref.UID })
-	}
+	leadsToRoot := func(ref metav1.OwnerReference) bool { return slices.Contains(d.refs, ref) }
 	remaining := slices.DeleteFunc(slices.Clone(d.obj.OwnerReferences), leadsToRoot)
 
 	metadata := map[string]any{"ownerReferences": remaining, "resourceVersion": d.obj.ResourceVersion}
-	patch, err := json.Marshal(map[string]any{"metadata": metadata})
-	if err != nil {
-		return err
-	}
-	if _, err := s.client(d.key).Patch(ctx, d.key.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: Manager}); err != nil {
+	if err := s.patchMetadata(ctx, d.key, metadata); err != nil {
 		return fmt.Errorf("detach %s: %w", d.key, err)
 	}
 	s.cfg.Log.Info("detached an object from an owner that is pruned", "object", d.key.String(), "owner", d.refs[0].Kind+" "+d.refs[0].Name)

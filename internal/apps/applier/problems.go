@@ -83,7 +83,7 @@ func hint(key manifest.Key, err error) string {
 // recreateHint returns the remedy for the edit of an immutable field.
 func (s session) recreateHint(ctx context.Context, key manifest.Key, live *object) string {
 	if kindOf(key) == claimKind {
-		claim, err := get[corev1.PersistentVolumeClaim](ctx, s, key)
+		claim, err := s.typed.CoreV1().PersistentVolumeClaims(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 		if err == nil && claim.Spec.VolumeName == "" {
 			return fmt.Sprintf(`the claim has no volume yet, so run "holdfast kubectl delete pvc %s -n %s", and it is created again`, key.Name, key.Namespace)
 		}
@@ -95,7 +95,7 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 		return "undo the edit; deleting the definition instead deletes its objects, and erases the data of their claims"
 	}
 	if live != nil {
-		if ownsClaims, err := s.ownsAny(ctx, live, claimKind); ownsClaims || err != nil {
+		if claims, err := s.descendantsOf(live).find(ctx, live.Namespace, claimKind); len(claims) > 0 || err != nil {
 			return "undo the edit, or move the file out of the directory for a few seconds so that the object is created again; " +
 				"deleting it with kubectl instead erases the data of its claims"
 		}

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	jobutil "k8s.io/kubernetes/pkg/controller/job/util"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -110,14 +110,15 @@ func (r *round) awaitsDocument(ctx context.Context, key manifest.Key, obj *objec
 	kind := kindOf(key)
 	switch {
 	case kind == jobKind:
-		return r.jobFinished(ctx, key)
+		job, err := r.typed.BatchV1().Jobs(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+		return err == nil && jobutil.IsJobFinished(job), err
 	case isWorkload(kind), grantsAccess(kind), isToken(kind, obj):
 		return false, nil
 	case !writtenByOthers(kind, obj):
 		return false, nil
 	}
-	ownsActiveObjects, err := r.ownsAny(ctx, obj, podKind, serviceKind, roleBindingKind)
-	return !ownsActiveObjects, err
+	active, err := r.descendantsOf(obj).find(ctx, obj.Namespace, podKind, serviceKind, roleBindingKind)
+	return len(active) == 0, err
 }
 
 // isToken reports whether an object is the Secret of a service account token.
@@ -133,17 +134,6 @@ func writtenByOthers(kind schema.GroupKind, obj *object) bool {
 		counts := m.Subresource == "" || isCustom
 		return m.Manager != Manager && counts
 	})
-}
-
-func (r *round) jobFinished(ctx context.Context, key manifest.Key) (bool, error) {
-	job, err := get[batchv1.Job](ctx, r.session, key)
-	if err != nil {
-		return false, err
-	}
-	return slices.ContainsFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
-		isFinal := c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed
-		return isFinal && c.Status == corev1.ConditionTrue
-	}), nil
 }
 
 // Delete deletes an object, but none of the claims that depend on it, and waits until the object and its
@@ -206,7 +196,7 @@ func (a *Applier) WillPrune(key manifest.Key, obj *metav1.PartialObjectMetadata)
 		return false, nil
 	}
 	desired := a.desired.Load()
-	if desired == nil || !a.marks.hasStore() {
+	if desired == nil || a.marks.store.Load() == nil {
 		return false, errors.New("the manifests have not been read yet")
 	}
 	isDefined := slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })

@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -50,11 +51,11 @@ func (r *round) planStrategy(ctx context.Context, key manifest.Key, d manifest.D
 		return nil
 	}
 
-	live, err := get[appsv1.Deployment](ctx, r.session, key)
+	live, err := r.typed.AppsV1().Deployments(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	if isRolling(&live) {
+	if err == nil && isRolling(live) {
 		r.recreates[key] = false
 		r.wakeAfter(StrategyRetry)
 	}
@@ -92,14 +93,14 @@ func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recre
 	key := keyOf(d.Object.GroupVersionKind().GroupKind(), d.Object)
 	recreates = recreates && !autoscaled[key]
 
-	live, err := get[appsv1.Deployment](ctx, s, key)
+	live, err := s.typed.AppsV1().Deployments(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return recreates, false, nil
 	}
 	if err != nil {
 		return false, false, fmt.Errorf("get %s: %w", key, err)
 	}
-	if !d.Edited && isRolling(&live) {
+	if !d.Edited && isRolling(live) {
 		return recreates, recreates, nil
 	}
 
@@ -108,11 +109,11 @@ func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recre
 	switch {
 	case recreates, named == string(appsv1.RecreateDeploymentStrategyType):
 		desired = appsv1.RecreateDeploymentStrategyType
-	case named == "" && poddata.RunsAlone(&live):
+	case named == "" && poddata.RunsAlone(live):
 		desired = appsv1.RollingUpdateDeploymentStrategyType
 	}
 	if desired != live.Spec.Strategy.Type {
-		if err := setStrategy(ctx, s.client(key), key.Name, "strategy", string(desired)); err != nil {
+		if err := s.setStrategy(ctx, key, "strategy", string(desired)); err != nil {
 			return false, false, fmt.Errorf("set the strategy of %s: %w", key, err)
 		}
 	}

@@ -2,12 +2,12 @@ package applier
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -45,7 +45,7 @@ func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResour
 	if err != nil {
 		return err
 	}
-	if !ownsReplicas(live) {
+	if !parseFields(ownedFields(live)).Has(fieldpath.MakePathOrDie("spec", "replicas")) {
 		unstructured.RemoveNestedField(obj.Object, "spec", "replicas")
 		return nil
 	}
@@ -55,14 +55,4 @@ func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResour
 		mapping(obj.Object, "spec")["replicas"] = current
 	}
 	return nil
-}
-
-func ownsReplicas(obj metav1.Object) bool {
-	var fields struct {
-		Spec struct {
-			Replicas *struct{} `json:"f:replicas"`
-		} `json:"f:spec"`
-	}
-	err := json.Unmarshal([]byte(ownedFields(obj)), &fields)
-	return err == nil && fields.Spec.Replicas != nil
 }

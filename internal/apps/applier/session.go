@@ -2,13 +2,14 @@ package applier
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -25,7 +26,7 @@ func (a *Applier) newSession(ctx context.Context) (session, error) {
 	if err := a.identifyStore(ctx); err != nil {
 		return session{}, err
 	}
-	c, err := discover(ctx, a.discovery)
+	c, err := discover(ctx, a.typed.DiscoveryClient)
 	return session{a, c}, err
 }
 
@@ -52,27 +53,17 @@ func (s session) getUnstructured(ctx context.Context, key manifest.Key) (*unstru
 	return s.dynamic.Resource(s.resources[kindOf(key)].gvr).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 }
 
-// get returns a whole object of a built-in kind.
-func get[T any](ctx context.Context, s session, key manifest.Key) (obj T, err error) {
-	u, err := s.getUnstructured(ctx, key)
+// mergePatch patches an object as Manager. patch is a value that encodes as a JSON merge patch.
+func (s session) mergePatch(ctx context.Context, key manifest.Key, patch any) (*object, error) {
+	data, err := json.Marshal(patch)
 	if err != nil {
-		return obj, err
+		return nil, err
 	}
-	err = runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &obj)
-	return obj, err
+	return s.client(key).Patch(ctx, key.Name, types.MergePatchType, data, metav1.PatchOptions{FieldManager: Manager})
 }
 
-// listTyped returns all whole objects of a built-in kind, including those that are being deleted.
-func listTyped[T any](ctx context.Context, s session, kind schema.GroupKind, namespace string) ([]T, error) {
-	list, err := s.dynamic.Resource(s.resources[kind].gvr).Namespace(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", kind, err)
-	}
-	objects := make([]T, len(list.Items))
-	for i, u := range list.Items {
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &objects[i]); err != nil {
-			return nil, err
-		}
-	}
-	return objects, nil
+// patchMetadata is mergePatch for fields of the metadata.
+func (s session) patchMetadata(ctx context.Context, key manifest.Key, fields map[string]any) error {
+	_, err := s.mergePatch(ctx, key, map[string]any{"metadata": fields})
+	return err
 }

@@ -16,8 +16,8 @@ func TestTombstoneFileVersions(t *testing.T) {
 			t.Fatal(err)
 		}
 		key := manifest.Key{Kind: "Service", Name: "web"}
-		newTombstones(cfg).put(tombstone{Key: key})
-		if _, stored := newTombstones(cfg).get(key); stored != replaced {
+		loadTombstones(cfg).put(tombstone{Key: key})
+		if _, stored := loadTombstones(cfg).get(key); stored != replaced {
 			t.Errorf("%s: got replaced: %t, want %t", content, stored, replaced)
 		}
 	}

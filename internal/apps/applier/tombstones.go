@@ -1,7 +1,6 @@
 package applier
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -43,18 +42,32 @@ type tombstones struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	path string                     // "" if the set is not persisted
-	all  map[manifest.Key]tombstone // nil until it is loaded
+	path string // "" if the set is not persisted
+	all  map[manifest.Key]tombstone
 }
 
-func newTombstones(cfg Config) *tombstones {
-	return &tombstones{path: cfg.TombstoneFile, ttl: cfg.Remember, log: cfg.Log}
+func loadTombstones(cfg Config) *tombstones {
+	t := &tombstones{path: cfg.TombstoneFile, ttl: cfg.Remember, log: cfg.Log, all: map[manifest.Key]tombstone{}}
+	file, err := statefile.Load[tombstoneFile](t.path, tombstoneVersion)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.log.Warn("cannot restore what is remembered of pruned objects", "file", t.path, "err", err)
+	}
+	if errors.Is(err, statefile.ErrNewer) {
+		t.path = "" // The file must be left unchanged.
+	}
+
+	for _, stone := range file.Tombstones {
+		if now := time.Now(); stone.Since.After(now) { // the clock was set back
+			stone.Since = now
+		}
+		t.all[stone.Key] = stone
+	}
+	return t
 }
 
 func (t *tombstones) get(key manifest.Key) (tombstone, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loadLocked()
 	stone, ok := t.all[key]
 	return stone, ok
 }
@@ -63,7 +76,6 @@ func (t *tombstones) get(key manifest.Key) (tombstone, bool) {
 func (t *tombstones) put(stone tombstone) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loadLocked()
 	stone.Since = time.Now()
 	t.all[stone.Key] = stone
 	t.saveLocked()
@@ -81,7 +93,6 @@ func (t *tombstones) start(key manifest.Key) time.Duration {
 func (t *tombstones) forget(key manifest.Key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loadLocked()
 	if _, ok := t.all[key]; ok {
 		delete(t.all, key)
 		t.saveLocked()
@@ -93,7 +104,6 @@ func (t *tombstones) forget(key manifest.Key) {
 func (t *tombstones) expire(exists func(manifest.Key) bool) (next time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.loadLocked()
 
 	before := len(t.all)
 	for key, stone := range t.all {
@@ -116,38 +126,12 @@ func (t *tombstones) expire(exists func(manifest.Key) bool) (next time.Duration)
 
 func (t *tombstones) remaining(stone tombstone) time.Duration { return t.ttl - time.Since(stone.Since) }
 
-func (t *tombstones) loadLocked() {
-	if t.all != nil {
-		return
-	}
-	t.all = map[manifest.Key]tombstone{}
-
-	file, err := statefile.Load[tombstoneFile](t.path, tombstoneVersion)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.log.Warn("cannot restore what is remembered of pruned objects", "file", t.path, "err", err)
-	}
-	if errors.Is(err, statefile.ErrNewer) {
-		t.path = "" // The file must be left unchanged.
-	}
-
-	for _, stone := range file.Tombstones {
-		if now := time.Now(); stone.Since.After(now) { // the clock was set back
-			stone.Since = now
-		}
-		t.all[stone.Key] = stone
-	}
-}
-
 func (t *tombstones) saveLocked() {
 	if t.path == "" {
 		return
 	}
 	stones := slices.SortedFunc(maps.Values(t.all), func(a, b tombstone) int { return a.Since.Compare(b.Since) })
-	data, err := json.Marshal(tombstoneFile{Version: tombstoneVersion, Tombstones: stones})
-	if err == nil {
-		err = statefile.Write(t.path, data, 0o600)
-	}
-	if err != nil {
+	if err := statefile.Save(t.path, tombstoneFile{Version: tombstoneVersion, Tombstones: stones}); err != nil {
 		t.log.Warn("cannot save what is remembered of pruned objects", "file", t.path, "err", err)
 	}
 }
