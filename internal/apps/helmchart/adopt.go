@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"regexp"
 	"slices"
 
@@ -39,7 +40,7 @@ var retainedKinds = map[string]schema.GroupVersionResource{
 func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	adopted := map[health.Object]bool{}
 	for {
-		cause := o.helm(ctx, "", args...)
+		cause := o.runHelm(ctx, args, (*exec.Cmd).Wait)
 		printed, ok := errors.AsType[*commandError](cause)
 		if !ok || printed.foreign.Kind == "" {
 			return cause

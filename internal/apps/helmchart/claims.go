@@ -2,7 +2,6 @@ package helmchart
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -10,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 )
@@ -26,12 +24,7 @@ func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]st
 		return sizes, nil
 	}
 
-	c, err := o.contentOf(ctx, deployed)
-	if err != nil {
-		return nil, err
-	}
-
-	objects, err := c.objects(o.release.Namespace)
+	objects, err := o.objectsOf(ctx, deployed)
 	if err != nil {
 		return nil, err
 	}
@@ -48,19 +41,19 @@ func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]st
 // patchClaim forwards a patch of a claim. After the rollback of an expansion, a claim is larger than its
 // revision says, and the API would reject a patch that shrinks it. So the patch gets the claim's present
 // size, unless an upgrade requests a new size.
-func (g *guard) patchClaim(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
+func (g *guard) patchClaim(req *http.Request, t target, body []byte) (*http.Response, error) {
 	var patch map[string]any
 	if yaml.Unmarshal(body, &patch) != nil {
 		return g.send(req, body)
 	}
 	requested, _, _ := unstructured.NestedString(patch, storageField...)
 	size, err := resource.ParseQuantity(requested)
-	isNewSize := g.command == "upgrade" && requested != g.sizes[types.NamespacedName{Namespace: info.Namespace, Name: info.Name}]
+	isNewSize := g.command == "upgrade" && requested != g.sizes[types.NamespacedName{Namespace: t.namespace, Name: t.name}]
 	if err != nil || isNewSize {
 		return g.send(req, body)
 	}
 
-	claim, err := g.cluster.Client.CoreV1().PersistentVolumeClaims(info.Namespace).Get(req.Context(), info.Name, metav1.GetOptions{})
+	claim, err := g.cluster.Client.CoreV1().PersistentVolumeClaims(t.namespace).Get(req.Context(), t.name, metav1.GetOptions{})
 	if err != nil || claim.Spec.Resources.Requests.Storage().Cmp(size) <= 0 {
 		return g.send(req, body)
 	}
@@ -69,7 +62,7 @@ func (g *guard) patchClaim(req *http.Request, info *request.RequestInfo, body []
 
 // rollBackStatefulSet forwards the patch of a rollback. If the patch scales the StatefulSet down, the claims of
 // the removed replicas are retained, whatever the chart says.
-func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo, body []byte) (*http.Response, error) {
+func (g *guard) rollBackStatefulSet(req *http.Request, t target, body []byte) (*http.Response, error) {
 	var patch map[string]any
 	if yaml.Unmarshal(body, &patch) != nil {
 		return g.send(req, body)
@@ -86,7 +79,7 @@ func (g *guard) rollBackStatefulSet(req *http.Request, info *request.RequestInfo
 		return g.send(req, body)
 	}
 
-	set, err := g.cluster.Client.AppsV1().StatefulSets(info.Namespace).Get(req.Context(), info.Name, metav1.GetOptions{})
+	set, err := g.cluster.Client.AppsV1().StatefulSets(t.namespace).Get(req.Context(), t.name, metav1.GetOptions{})
 	if err == nil && int32(replicas) >= ptr.Deref(set.Spec.Replicas, 1) {
 		return g.send(req, body)
 	}
@@ -103,9 +96,5 @@ func (g *guard) sendWith(req *http.Request, patch map[string]any, value string, 
 	if err := unstructured.SetNestedField(patch, value, field...); err != nil {
 		return nil, err
 	}
-	body, err := json.Marshal(patch)
-	if err != nil {
-		return nil, err
-	}
-	return g.send(req, body)
+	return g.sendJSON(req, patch)
 }

@@ -29,13 +29,7 @@ func (o *operation) install(ctx context.Context) error {
 		return err
 	}
 
-	cause := o.changeRelease(ctx, args...)
-	if cause == nil || ctx.Err() != nil {
-		return cause
-	}
-
-	f := o.failureOf(ctx, cause)
-	cause = o.record(ctx, f, cause)
+	cause := o.attempt(ctx, args...)
 	// Helm does not limit the history of an installation, so the records of the earlier failures are deleted.
 	if errors.Is(cause, errRecorded) {
 		if err := o.deleteRevisions(ctx, o.history); err != nil {
@@ -78,7 +72,7 @@ func (o *operation) rollback(ctx context.Context) error {
 	return o.deploy(ctx, args...)
 }
 
-// deploy runs an upgrade or a rollback, and records its failure.
+// deploy runs an upgrade or a rollback.
 func (o *operation) deploy(ctx context.Context, args ...string) error {
 	if o.history.last().digest != o.goal.Digest {
 		for _, key := range o.goal.Replaced {
@@ -88,6 +82,11 @@ func (o *operation) deploy(ctx context.Context, args ...string) error {
 		}
 	}
 
+	return o.attempt(ctx, args...)
+}
+
+// attempt runs a Helm command that creates a revision, and records its failure.
+func (o *operation) attempt(ctx context.Context, args ...string) error {
 	cause := o.changeRelease(ctx, args...)
 	if cause == nil || ctx.Err() != nil {
 		return cause
@@ -131,22 +130,17 @@ func (o *operation) checkNamespace(ctx context.Context) error {
 	}
 }
 
-// earlierAttempts returns how often the desired version has failed before.
-func (o *operation) earlierAttempts() int {
-	if f := o.history.last().failure; f.Digest == o.goal.Digest {
-		return f.Attempts
-	}
-	return 0
-}
-
 // failureOf describes the error of the operation's Helm command.
 func (o *operation) failureOf(ctx context.Context, cause error) failure {
 	f := failure{
 		Digest:   o.goal.Digest,
-		Attempts: o.earlierAttempts() + 1,
+		Attempts: 1,
 		Message:  fmt.Sprintf("the %s failed: %s", o.step.noun(), cause),
 		Passing:  applier.IsTransient(cause.Error()),
 		Masked:   true,
+	}
+	if earlier := o.history.last().failure; earlier.Digest == f.Digest {
+		f.Attempts += earlier.Attempts
 	}
 	if found := o.failedHook(ctx); found != nil {
 		f.Message = fmt.Sprintf("the %s failed: the hook %s did not succeed: %s", o.step.noun(), found.Object, o.masker.Text(found.Message))

@@ -180,7 +180,7 @@ func (o *operation) repeatsInstallation() bool {
 
 // ownedSecrets returns the names of the Secrets that Helm has created for the release.
 func (o *operation) ownedSecrets(ctx context.Context) ([]types.NamespacedName, error) {
-	list, err := o.secrets.List(ctx, metav1.ListOptions{LabelSelector: "app.kubernetes.io/managed-by=Helm"})
+	list, err := o.secrets.List(ctx, metav1.ListOptions{LabelSelector: applier.HelmSelector})
 	if err != nil {
 		return nil, fmt.Errorf("list the Secrets of the release: %w", err)
 	}
@@ -248,7 +248,7 @@ func (o *operation) renderingOf(c content) (rendering, error) {
 		// The applier retains the Secret of an install hook, and an upgrade runs only its own hooks.
 		isReplaced := h.Kind != "Secret"
 		if o.step == stepUpgrade {
-			isReplaced = h.precedesUpgrade() || h.followsUpgrade()
+			isReplaced = h.runsAt(stepUpgrade)
 		}
 		if isReplaced {
 			r.rest = append(r.rest, h.Manifest...)

@@ -105,7 +105,7 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	case "create":
 		return g.create(req, t)
 	case "patch":
-		return g.patch(req, t, info)
+		return g.patch(req, t)
 	case "delete":
 		return statusResponse(g.deleteUnlessIrreplaceable(req, t))
 	case "deletecollection":
@@ -240,7 +240,7 @@ func (g *guard) createHook(req *http.Request, t target, body []byte) (*http.Resp
 	return g.sendGet(req, t)
 }
 
-func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*http.Response, error) {
+func (g *guard) patch(req *http.Request, t target) (*http.Response, error) {
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
 		return nil, err
@@ -260,11 +260,11 @@ func (g *guard) patch(req *http.Request, t target, info *request.RequestInfo) (*
 	case t.resource == corev1.Resource("secrets"):
 		return g.sendRetaining(req, body, g.passwords[types.NamespacedName{Namespace: t.namespace, Name: t.name}])
 	case t.resource == corev1.Resource("persistentvolumeclaims"):
-		return g.patchClaim(req, info, body)
+		return g.patchClaim(req, t, body)
 	case t.resource == appsv1.Resource("deployments"):
 		return g.writeDeployment(req, t, body)
 	case t.resource == appsv1.Resource("statefulsets") && g.command == "rollback":
-		return g.rollBackStatefulSet(req, info, body)
+		return g.rollBackStatefulSet(req, t, body)
 	case t.resource == corev1.Resource("services") && isApply(req):
 		return g.applyService(req, t, body)
 	default:
@@ -313,11 +313,7 @@ func isApply(req *http.Request) bool {
 // no response if none of them is still valid.
 func (g *guard) createWithFormerAddresses(req *http.Request, service *unstructured.Unstructured) (*http.Response, error) {
 	for _, candidate := range g.applier.FormerAddresses(service) {
-		body, err := candidate.MarshalJSON()
-		if err != nil {
-			return nil, err
-		}
-		resp, err := g.send(req, body)
+		resp, err := g.sendJSON(req, candidate)
 		if err != nil || resp.StatusCode != http.StatusUnprocessableEntity {
 			return resp, err
 		}
@@ -332,6 +328,15 @@ func (g *guard) send(req *http.Request, body []byte) (*http.Response, error) {
 	req.Body = io.NopCloser(bytes.NewReader(body))
 	req.ContentLength = int64(len(body))
 	return g.next.RoundTrip(req)
+}
+
+// sendJSON forwards a request with a value as its body.
+func (g *guard) sendJSON(req *http.Request, value any) (*http.Response, error) {
+	body, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+	return g.send(req, body)
 }
 
 // sendGet reads an object in place of a request that would write it.

@@ -72,17 +72,12 @@ func (w *workspace) write(data []byte) string {
 	return path
 }
 
-// helm runs one command. When ctx is done, Helm is asked to stop and then killed.
-func (w *workspace) helm(ctx context.Context, stdin string, args ...string) error {
-	return w.runHelm(ctx, stdin, args, (*exec.Cmd).Wait)
-}
-
 // helmDownload runs a command that downloads, and stops it if it stalls. Helm reports no progress and
 // retains a download in memory, so the measure is the kernel's count of the bytes that Helm has read.
 func (w *workspace) helmDownload(ctx context.Context, args ...string) error {
 	ctx, stop := context.WithCancel(ctx)
 	var watcher errgroup.Group
-	err := w.runHelm(ctx, "", args, func(cmd *exec.Cmd) error {
+	err := w.runHelm(ctx, args, func(cmd *exec.Cmd) error {
 		pid := cmd.Process.Pid
 		watcher.Go(func() error {
 			err := remote.Watch(ctx, func() (uint64, error) { return bytesRead(pid) })
@@ -106,8 +101,8 @@ func bytesRead(pid int) (uint64, error) {
 	return counters.RChar, err
 }
 
-// runHelm starts Helm, and calls wait in place of [exec.Cmd.Wait].
-func (w *workspace) runHelm(ctx context.Context, stdin string, args []string, wait func(*exec.Cmd) error) error {
+// runHelm starts Helm, and calls wait in place of [exec.Cmd.Wait]. When ctx is done, Helm is asked to stop and then killed.
+func (w *workspace) runHelm(ctx context.Context, args []string, wait func(*exec.Cmd) error) error {
 	if w.err != nil {
 		return w.err
 	}
@@ -115,7 +110,6 @@ func (w *workspace) runHelm(ctx context.Context, stdin string, args []string, wa
 	cmd := exec.CommandContext(ctx, w.program, args...)
 	cmd.Dir = w.dir
 	cmd.Env = w.environment()
-	cmd.Stdin = strings.NewReader(stdin)
 	cmd.Stderr = &stderr
 	cmd.Stdout = w.stdout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }

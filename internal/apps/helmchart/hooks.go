@@ -42,10 +42,7 @@ func (h hook) runsAtRemoval() bool {
 	return slices.Contains(h.Events, "pre-delete") || slices.Contains(h.Events, "post-delete")
 }
 
-func (h hook) runsOnlyAtInstallation() bool {
-	installs := slices.Contains(h.Events, "pre-install") || slices.Contains(h.Events, "post-install")
-	return installs && !h.precedesUpgrade() && !h.followsUpgrade()
-}
+func (h hook) runsOnlyAtInstallation() bool { return h.runsAt(stepInstall) && !h.runsAt(stepUpgrade) }
 
 // isTask reports whether a hook is a task, which is a Job or a Pod. Only tasks have containers.
 func (h hook) isTask() bool { return h.Kind == "Job" || h.Kind == "Pod" }

@@ -205,7 +205,7 @@ func restricts(key manifest.Key) bool {
 
 // problem returns the problem of a missing object, at the document of its chart.
 func (m missingObject) problem(doc manifest.Document) health.Problem {
-	const upgrade = "change the annotation " + retryAnnotation
+	const upgrade = "change the annotation " + rollout.RetryAnnotation
 	p := doc.Warning(health.HelmObjectMissing, "", fmt.Sprintf("%s of the release does not exist", m.key), "")
 	switch {
 	case m.err != nil:

@@ -42,6 +42,10 @@ func referenceError(field, kind, namespace, name string, err error) error {
 	}
 }
 
+func missingKeyError(field, namespace, secret, key string) error {
+	return &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", namespace, secret, key), hint: "add the key"}
+}
+
 // An operation carries out one [step], such as an upgrade, for one release.
 type operation struct {
 	*Controller

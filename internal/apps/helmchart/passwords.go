@@ -52,25 +52,16 @@ func (g *guard) sendRevision(req *http.Request, body []byte) (*http.Response, er
 		return nil, fmt.Errorf("record the passwords of revision %d: %w", g.revision, err)
 	}
 	secret.Data["release"] = release
-	body, err = json.Marshal(secret)
-	if err != nil {
-		return nil, err
-	}
 	req = req.Clone(req.Context())
 	req.Header.Set("Content-Type", runtime.ContentTypeJSON)
-	return g.send(req, body)
+	return g.sendJSON(req, secret)
 }
 
-// insertInRelease is insertInManifest for a revision in Helm's encoding; see [decodeContent].
+// insertInRelease is insertInManifest for a revision in Helm's encoding.
 func (v secretValues) insertInRelease(data []byte, namespace string) ([]byte, error) {
-	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
-	if err != nil {
-		return nil, err
-	}
 	var release map[string]any
-	decoder := json.NewDecoder(text)
-	decoder.UseNumber()
-	if err := decoder.Decode(&release); err != nil {
+	err := decodeRelease(data, &release)
+	if err != nil {
 		return nil, err
 	}
 
@@ -122,20 +113,12 @@ func isSecret(obj *unstructured.Unstructured) bool {
 
 // sendRetaining forwards a patch of a Secret, with the given values in place of the patch's own.
 func (g *guard) sendRetaining(req *http.Request, body []byte, values map[string][]byte) (*http.Response, error) {
-	if len(values) == 0 {
-		return g.send(req, body)
-	}
-
 	var patch map[string]any
-	if yaml.Unmarshal(body, &patch) != nil {
+	if len(values) == 0 || yaml.Unmarshal(body, &patch) != nil {
 		return g.send(req, body)
 	}
 	retainValues(patch, values)
-	body, err := json.Marshal(patch)
-	if err != nil {
-		return nil, err
-	}
-	return g.send(req, body)
+	return g.sendJSON(req, patch)
 }
 
 // retainValues changes a Secret, or a patch of one, so that it overwrites no existing value.

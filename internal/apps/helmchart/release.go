@@ -151,19 +151,29 @@ func (o *operation) contentOf(ctx context.Context, r revision) (content, error) 
 	if err != nil {
 		return content{}, fmt.Errorf("read revision %d: %w", r.number, err)
 	}
-	c, err := decodeContent(secret.Data["release"])
-	if err != nil {
+	var c content
+	if err := decodeRelease(secret.Data["release"], &c); err != nil {
 		return content{}, fmt.Errorf("decode revision %d: %w", r.number, err)
 	}
 	return c, nil
 }
 
-func decodeContent(data []byte) (content, error) {
+// decodeRelease decodes a revision in Helm's encoding, without loss of digits.
+func decodeRelease(data []byte, into any) error {
 	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
 	if err != nil {
-		return content{}, err
+		return err
 	}
-	var c content
-	err = json.NewDecoder(text).Decode(&c)
-	return c, err
+	decoder := json.NewDecoder(text)
+	decoder.UseNumber()
+	return decoder.Decode(into)
+}
+
+// objectsOf returns the objects of a revision.
+func (o *operation) objectsOf(ctx context.Context, r revision) ([]*unstructured.Unstructured, error) {
+	c, err := o.contentOf(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return c.objects(o.release.Namespace)
 }

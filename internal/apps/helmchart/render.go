@@ -145,7 +145,7 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bo
 
 	edit.Opaque = edit.Opaque || !exists || slices.ContainsFunc(c.Hooks, hook.precedesUpgrade)
 	for _, h := range c.Hooks {
-		if h.isTask() && (h.precedesUpgrade() || h.followsUpgrade()) {
+		if h.isTask() && h.runsAt(stepUpgrade) {
 			edit.Hook = "the hook " + h.Name
 		}
 		if h.isTask() && h.runsAt(o.step) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -98,7 +99,7 @@ func (r *report) addFailure(op *operation, f failure) {
 		if op.goal.Watched {
 			return
 		}
-		hint = "fix the chart or its values, or change the annotation " + retryAnnotation + " to try again"
+		hint = "fix the chart or its values, or change the annotation " + rollout.RetryAnnotation + " to try again"
 	}
 
 	p := op.chart.doc.Problem(manifest.ReasonHelm, "", f.Message, hint)

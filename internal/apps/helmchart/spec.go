@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 	kjson "sigs.k8s.io/json"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -25,9 +26,6 @@ const Group = "helm.cattle.io"
 const (
 	chartKind  = "HelmChart"
 	configKind = "HelmChartConfig"
-
-	// retryAnnotation makes a chart count as edited when its value changes.
-	retryAnnotation = rollout.RetryAnnotation
 
 	defaultTimeout = 5 * time.Minute
 )
@@ -51,8 +49,6 @@ type configSpec struct {
 	ServerSide     string `json:"serverSide,omitempty"`
 	ForceConflicts *bool  `json:"forceConflicts,omitempty"`
 }
-
-func (s *configSpec) forcesConflicts() bool { return s.ForceConflicts != nil && *s.ForceConflicts }
 
 type valuesSecret struct {
 	Name          string   `json:"name"`
@@ -167,10 +163,7 @@ func (c *chart) waits() bool { return c.doc.Meta().GetAnnotations()[rollout.Wait
 // installs is set for an installation.
 func (c *chart) applyFlags(installs bool) []string {
 	serverSide := cmp.Or(c.config.ServerSide, c.spec.ServerSide)
-	forces := c.spec.forcesConflicts()
-	if c.config.ForceConflicts != nil {
-		forces = c.config.forcesConflicts()
-	}
+	forces := ptr.Deref(cmp.Or(c.config.ForceConflicts, c.spec.ForceConflicts), false)
 	switch {
 	case forces && serverSide != "false": // Helm rejects the flag with client-side apply
 		return []string{"--server-side=true", "--force-conflicts"}

@@ -42,15 +42,10 @@ func (g *guard) markTakeover(req *http.Request, t target) (*http.Response, error
 		return nil, err
 	}
 
-	body, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]string{takeoverAnnotation: string(record)}}})
-	if err != nil {
-		return nil, err
-	}
-
 	patch := req.Clone(req.Context())
 	patch.Header.Set("Content-Type", string(types.MergePatchType))
 	patch.URL.RawQuery = "fieldManager=" + takeoverManager
-	resp, err := g.send(patch, body)
+	resp, err := g.sendJSON(patch, map[string]any{"metadata": map[string]any{"annotations": map[string]string{takeoverAnnotation: string(record)}}})
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return resp, err
 	}
@@ -101,27 +96,19 @@ func (o *operation) isIrreplaceable(ctx context.Context, obj *metav1.PartialObje
 		return true, nil
 	}
 
-	all, err := o.histories(ctx, t.From.Namespace)
+	former := operation{Controller: o.Controller, release: t.From}
+	h, err := former.reread(ctx)
 	if err != nil {
 		return false, err
 	}
-
-	last := all[t.From].last()
-	if last.status != statusDeployed {
+	if h.last().status != statusDeployed {
 		return true, nil
 	}
 
-	former := operation{Controller: o.Controller, release: t.From}
-	c, err := former.contentOf(ctx, last)
+	keys, err := former.keysOf(ctx, h.last())
 	if err != nil {
 		return false, err
 	}
-
-	keys, err := c.keys(t.From.Namespace)
-	if err != nil {
-		return false, fmt.Errorf("decode release %s: %w", t.From, err)
-	}
-
 	wouldReturn := slices.ContainsFunc(keys, func(key manifest.Key) bool {
 		inNamespace := obj.Namespace == "" || key.Namespace == obj.Namespace
 		isSameObject := key.Kind == obj.Kind && key.Name == obj.Name && inNamespace

@@ -12,6 +12,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -27,7 +28,7 @@ type values struct {
 // identity returns the parts of a HelmChart and its HelmChartConfig whose change causes an upgrade.
 // Their encoding must stay the same, or the next version of Holdfast upgrades every release.
 func (c *chart) identity() []any {
-	return []any{c.spec, c.config, c.doc.Meta().GetAnnotations()[retryAnnotation], c.waits()}
+	return []any{c.spec, c.config, c.doc.Meta().GetAnnotations()[rollout.RetryAnnotation], c.waits()}
 }
 
 // NeedsUpgrade reports whether an edit of a HelmChart upgrades its release.
@@ -83,7 +84,7 @@ func (o *operation) loadValuesSecret(ctx context.Context, namespace string, ref 
 	for _, key := range ref.Keys {
 		data, ok := secret.Data[key]
 		if !ok && !ref.IgnoreUpdates {
-			return nil, &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", namespace, ref.Name, key), hint: "add the key"}
+			return nil, missingKeyError(field, namespace, ref.Name, key)
 		}
 		if err := checkValues(data); err != nil {
 			return nil, &fieldError{field: field, message: fmt.Sprintf("key %q of Secret %s/%s: %v", key, namespace, ref.Name, err), hint: "fix the Secret"}

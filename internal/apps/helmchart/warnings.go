@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/utils/ptr"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -56,7 +58,7 @@ func configWarnings(d manifest.Document, s *configSpec) []health.Problem {
 		warnings = append(warnings, d.Warning(health.IneffectiveField, "spec.failurePolicy",
 			`"reinstall" has no effect: a failed upgrade never uninstalls a release`, removeField))
 	}
-	if s.ServerSide == "false" && s.forcesConflicts() {
+	if s.ServerSide == "false" && ptr.Deref(s.ForceConflicts, false) {
 		warnings = append(warnings, d.Warning(health.IneffectiveField, "spec.forceConflicts", "it has no effect without server-side apply", removeField))
 	}
 	for i, secret := range s.ValuesSecrets {

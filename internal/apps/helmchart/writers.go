@@ -2,7 +2,6 @@ package helmchart
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -25,11 +24,7 @@ func (o *operation) newestObjects(ctx context.Context) ([]*unstructured.Unstruct
 	if err != nil || len(h) == 0 {
 		return nil, err
 	}
-	c, err := o.contentOf(ctx, h.last())
-	if err != nil {
-		return nil, err
-	}
-	return c.objects(o.release.Namespace)
+	return o.objectsOf(ctx, h.last())
 }
 
 // writeDeployment forwards the creation or the patch of a Deployment, with the defaults for its rollouts that apply.
@@ -69,10 +64,7 @@ func (g *guard) writeDeployment(req *http.Request, t target, body []byte) (*http
 	} else {
 		applier.SetMinReady(content)
 	}
-	if body, err = json.Marshal(content); err != nil {
-		return nil, err
-	}
-	return g.send(req, body)
+	return g.sendJSON(req, content)
 }
 
 // syncStrategies gives the default strategy to the Deployments that did not get it from a guard: those that an
@@ -133,7 +125,7 @@ func (c *Controller) Upcoming(ctx context.Context, release types.NamespacedName,
 	if err != nil || !h.last().isPending() {
 		return nil, err
 	}
-	objects, err := op.newestObjects(ctx)
+	objects, err := op.objectsOf(ctx, h.last())
 	i := slices.IndexFunc(objects, func(obj *unstructured.Unstructured) bool { return keyOf(obj) == key })
 	if i < 0 {
 		return nil, err
