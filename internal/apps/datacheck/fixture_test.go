@@ -15,10 +15,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/test/harness/apptest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -133,18 +133,7 @@ func (n *dataNode) parse(text string) []manifest.Document {
 	return parse(n.t, strings.ReplaceAll(text, "/HOST", n.host))
 }
 
-func parse(t *testing.T, text string) []manifest.Document {
-	t.Helper()
-	result := apikinds.NewParser().Parse("app.yaml", []byte("---\n"+text))
-	if len(result.Problems) > 0 {
-		t.Fatal(result.Problems)
-	}
-	return result.Documents
-}
-
-func settings(data string) string {
-	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {" + data + "}}"
-}
+var parse, settings = apptest.Parse, apptest.Settings
 
 // shell runs a script in /HOST.
 func (n *dataNode) shell(script string) {

@@ -1,18 +1,14 @@
 package rollout
 
 import (
-	"fmt"
-	"strings"
-	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/apptest"
 )
 
 var (
@@ -21,34 +17,9 @@ var (
 	siblingObject = health.Object{Kind: kindStatefulSet, Namespace: "default", Name: "sibling"}
 )
 
-func parse(t *testing.T, texts ...string) []manifest.Document {
-	t.Helper()
-	if len(texts) == 0 {
-		return nil
-	}
-	result := apikinds.NewParser().Parse("app.yaml", []byte("---\n"+strings.Join(texts, "\n---\n")+"\n"))
-	if len(result.Problems) > 0 {
-		t.Fatal(result.Problems)
-	}
-	return result.Documents
-}
+var parse, web, settings = apptest.Parse, apptest.Web, apptest.Settings
 
-// web returns a Deployment with additional fields of its container and its pod.
-func web(image, container, pod string) string {
-	return fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},
-  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: %q, %s}], %s}}}}`, image, container, pod)
-}
-
-func settings(data string) string {
-	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {" + data + "}}"
-}
-
-const (
-	mount = "volumeMounts: [{name: v, mountPath: /v}]"
-	claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]"
-)
-
-const usesGreeting = "env: [{name: G, valueFrom: {configMapKeyRef: {name: settings, key: greeting}}}]"
+const mount, claim, usesGreeting = apptest.Mount, apptest.Claim, apptest.UsesGreeting
 
 // podIn returns a pod of one container in a named state. A container that has run did so at the time now.
 func podIn(state, name string, now time.Time) *v1.Pod {
