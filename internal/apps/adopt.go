@@ -19,7 +19,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
-	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // editsFile is the state file of 0.4.0, which watched each file by itself.
@@ -80,11 +79,7 @@ func (c *Controller) readInheritance(past *inheritance) (err error) {
 	if past.applied, err = applier.Accepted(c.cfg.AppliedFile, c.cfg.Parser); err != nil {
 		return err
 	}
-	data, err := keyring.ReadState(c.editsPath())
-	if err != nil {
-		return err
-	}
-	file, err := statefile.Decode[editsFile](c.editsPath(), data, 1)
+	file, err := keyring.LoadState[editsFile](c.editsPath(), 1)
 	if err != nil {
 		return err
 	}

@@ -135,9 +135,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		c.cfg.Log.Info("rolling back at the operator's request", "name", name, "revision", a.Active.Number, "to", p.to.Number)
 		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
-		a.keepStoppedData(p.edit.After)
-		a.awaitLeftStores(p.edit)
-		a.onActivated()
+		a.onRolledBack(p.edit)
 		// No pod may get the old images before the record names them. A full disk must not prevent a
 		// rollback, though, so the error is left to the next round, which saves again.
 		_ = c.save()

@@ -104,7 +104,7 @@ type Controller struct {
 
 	declarations atomic.Pointer[writers.Declarations]
 
-	reported broadcast // fires after each update of views
+	reported atomic.Pointer[chan struct{}] // closed and replaced after each update of views
 
 	// The fields below are owned by Run.
 
@@ -168,6 +168,7 @@ func New(cfg Config) *Controller {
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
+	c.reported.Store(new(make(chan struct{})))
 	c.stamper = stamper{cfg: cfg, wake: c.wake}
 	return c
 }
@@ -328,7 +329,7 @@ func (c *Controller) round(ctx context.Context) error {
 	errs = append(errs, c.save())
 	errs = append(errs, c.publish(ctx, snapshot))
 	c.report()
-	errs = append(errs, c.sweep(ctx))
+	errs = append(errs, c.sweep(ctx, snapshot))
 	return errors.Join(errs...)
 }
 
@@ -354,12 +355,12 @@ func (c *Controller) save() error {
 }
 
 // sweep deletes the pods and Jobs of abandoned revisions, which would block a rollout.
-func (c *Controller) sweep(ctx context.Context) error {
-	var scope rollout.Scope
+func (c *Controller) sweep(ctx context.Context, snapshot snapshotFunc) error {
+	var scope []manifest.Key
 	for _, a := range c.apps {
 		for _, d := range a.objects {
 			if !a.isSuspended() && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob") {
-				scope = append(scope, rollout.ObjectOf(d.Key))
+				scope = append(scope, d.Key)
 			}
 		}
 	}
@@ -367,9 +368,12 @@ func (c *Controller) sweep(ctx context.Context) error {
 		return nil
 	}
 
-	again, err := c.sweeper.Sweep(ctx, scope)
-	c.sweepDue = again || err != nil
-	if again {
+	s, err := snapshot()
+	if err != nil {
+		return err
+	}
+	c.sweepDue, err = c.sweeper.Sweep(ctx, s, scope)
+	if c.sweepDue {
 		c.wakeAt(time.Now().Add(maxBackoff / 2))
 	}
 	return err

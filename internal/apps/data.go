@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -26,12 +28,13 @@ func historyOf(name string, r *revision.Record) datacheck.History {
 	return h
 }
 
-// awaitLeftStores notes a rollback. The stores that it leaves will lack what the restored revision writes, so they
+// onRolledBack is onActivated for a rollback. The stores that it leaves will lack what the restored revision writes, so they
 // are unfinished copies again.
-func (a *application) awaitLeftStores(rollback rollout.Edit) {
+func (a *application) onRolledBack(rollback rollout.Edit) {
 	all := slices.Concat(a.AwaitedStores, datacheck.Targets(rollout.Edit{Before: rollback.After, After: rollback.Before}))
-	slices.Sort(all)
-	a.AwaitedStores = slices.Compact(all)
+	a.AwaitedStores = sets.List(sets.New(all...))
+	a.keepStoppedData(rollback.After)
+	a.onActivated()
 }
 
 // reviewAwaitedStores ends a move once its edit has been applied. After a rollback or an undo the owner may make the

@@ -183,7 +183,7 @@ func (c *Controller) observeImages(ctx context.Context, a *application, s *rollo
 		if !rollout.IsServer(d.Key) || !c.cfg.Pins.Enabled() {
 			continue
 		}
-		template, pods := s.Current(rollout.ObjectOf(d.Key))
+		template, pods := s.Current(d.Key)
 		if template == nil {
 			rolling = rolling || (a.Phase == revision.RollingBack && a.progress.Rejection == nil)
 			pinned = false

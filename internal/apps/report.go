@@ -35,6 +35,10 @@ func (c *Controller) Applications() []control.Application {
 // problems yet. The first round may take seconds, for example if it connects to the pods of a trial.
 func (c *Controller) Incomplete() bool { return c.latest.Load() != nil && c.views.Load() == nil }
 
+// NextReport returns a channel that is closed when a round has next updated [Controller.Applications].
+// It causes no round.
+func (c *Controller) NextReport() <-chan struct{} { return *c.reported.Load() }
+
 // AwaitFirstReport returns once [Controller.Incomplete] is false, or ctx is done.
 func (c *Controller) AwaitFirstReport(ctx context.Context) {
 	reported := c.NextReport() // before the check, so that no report is missed
@@ -88,7 +92,7 @@ func (c *Controller) report() {
 	// The problems come first, because a reader that finds a new state looks for its cause next.
 	c.cfg.Report(held, rollouts)
 	c.views.Store(&views)
-	c.reported.notify()
+	close(*c.reported.Swap(new(make(chan struct{}))))
 }
 
 // changedElsewhere continues a remedy with an object that a rollback has not restored, because another

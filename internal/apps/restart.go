@@ -85,7 +85,7 @@ func (c *Controller) restartServers(ctx context.Context, a *application) error {
 func (a *application) observeRestarts(s *rollout.Snapshot) bool {
 	for _, d := range a.servers() {
 		id := revision.WorkloadID(d.Key)
-		template, _ := s.Current(rollout.ObjectOf(d.Key))
+		template, _ := s.Current(d.Key)
 		if template == nil || template.Annotations[pinning.RestartedAtAnnotation] == a.Restarts[id] {
 			continue
 		}

@@ -103,7 +103,7 @@ func (s *stamper) stampOf(d manifest.Document, content map[manifest.Key]rollout.
 	if err != nil {
 		return "", err
 	}
-	return present.Stamp(rollout.ObjectOf(d.Key)), nil
+	return present.Stamp(d.Key), nil
 }
 
 // loadKey reads the key of the digests, or creates it. Without a key, anyone who can read a workload could

@@ -86,9 +86,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		log.Error("rolling back a revision", "revision", a.Active.Number, "to", a.Fallback.Number)
 		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
-		a.keepStoppedData(a.back.plan.edit.After)
-		a.awaitLeftStores(a.back.plan.edit)
-		a.onActivated()
+		a.onRolledBack(a.back.plan.edit)
 	case revision.Finish:
 		a.Finish(facts.Now)
 	case revision.Forget:

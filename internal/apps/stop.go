@@ -176,7 +176,7 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 	var stops errgroup.Group
 	for key := range workloads {
 		stops.Go(func() error {
-			if s.HasRunningJob(rollout.ObjectOf(key)) {
+			if s.HasRunningJob(key) {
 				return c.patch(ctx, key, fmt.Sprintf(`{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, suspendedAnnotation))
 			}
 			return c.cfg.Applier.Delete(ctx, key)

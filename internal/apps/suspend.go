@@ -166,7 +166,7 @@ func (c *Controller) revive(ctx context.Context, a *application, snapshot snapsh
 	}
 
 	isMissing := func(d manifest.Document) bool {
-		return a.applies(d.Key) && !rollout.IsJob(d.Key) && s.Object(rollout.ObjectOf(d.Key)) == nil
+		return a.applies(d.Key) && !rollout.IsJob(d.Key) && s.Object(d.Key) == nil
 	}
 	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
 		c.wakeAt(time.Now().Add(rollout.PollInterval))
@@ -189,13 +189,13 @@ func (c *Controller) undoSuspension(ctx context.Context, a *application, s *roll
 
 	a.leftovers = nil
 	for _, d := range a.objects {
-		live := s.Object(rollout.ObjectOf(d.Key))
+		live := s.Object(d.Key)
 		err := c.unsuspendCronJob(ctx, d, s)
 		switch {
 		case live == nil, a.Repair == nil:
 		case a.Repair.Rescaled:
 			a.noteLeftovers(d, rollout.KubectlFields(live, a.Repair.Since))
-		case s.IsScaledToZero(rollout.ObjectOf(d.Key)) && !setsReplicas(d):
+		case rollout.ReplicasOf(s.AsApplied(d)) == 0 && !setsReplicas(d):
 			err = c.patch(ctx, d.Key, `{"spec":{"replicas":1}}`)
 		}
 		if err != nil {
@@ -214,7 +214,7 @@ func (c *Controller) undoSuspension(ctx context.Context, a *application, s *roll
 
 // unsuspendCronJob does nothing unless a document is that of a CronJob that Stop has suspended.
 func (c *Controller) unsuspendCronJob(ctx context.Context, d manifest.Document, s *rollout.Snapshot) error {
-	live := s.Object(rollout.ObjectOf(d.Key))
+	live := s.Object(d.Key)
 	cronJob, isCronJob := d.Object.(*batchv1.CronJob)
 	if !isCronJob || live == nil || live.GetAnnotations()[suspendedAnnotation] == "" {
 		return nil

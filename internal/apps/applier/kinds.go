@@ -41,8 +41,9 @@ func isWorkload(kind schema.GroupKind) bool {
 	return kind.Group == "apps" || kind.Group == "batch" || kind == schema.GroupKind{Kind: "ReplicationController"}
 }
 
-func isWebhookConfiguration(kind schema.GroupKind) bool {
-	return kind.Group == "admissionregistration.k8s.io" && strings.HasSuffix(kind.Kind, "WebhookConfiguration")
+// HasCABundles reports whether an object is an APIService or a webhook configuration.
+func HasCABundles(key manifest.Key) bool {
+	return kindOf(key) == apiServiceKind || (key.Group == "admissionregistration.k8s.io" && strings.HasSuffix(key.Kind, "WebhookConfiguration"))
 }
 
 // grantsAccess reports whether a kind grants a permission, or directs traffic to pods.

@@ -211,7 +211,9 @@ func deletesClaims(policy *appsv1.StatefulSetPersistentVolumeClaimRetentionPolic
 
 // detach removes the references that make an object a dependent.
 func (s session) detach(ctx context.Context, d dependent) error {
-	leadsToRoot := func(ref metav1.OwnerReference) bool { return slices.Contains(d.refs, ref) }
+	leadsToRoot := func(ref metav1.OwnerReference) bool {
+		return slices.ContainsFunc(d.refs, func(o metav1.OwnerReference) bool { return o.UID == ref.UID })
+	}
 	remaining := slices.DeleteFunc(slices.Clone(d.obj.OwnerReferences), leadsToRoot)
 
 	metadata := map[string]any{"ownerReferences": remaining, "resourceVersion": d.obj.ResourceVersion}

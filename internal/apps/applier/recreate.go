@@ -62,23 +62,17 @@ func (r *round) planStrategy(ctx context.Context, key manifest.Key, d manifest.D
 	return nil
 }
 
-// A RenderedDeployment is a Deployment of a Helm release.
-type RenderedDeployment struct {
-	Object *unstructured.Unstructured
-	// Edited is set if Helm is about to write the object.
-	Edited bool
-}
-
 // SyncStrategy gives the existing Deployment of a release the default strategy, or takes the default away when an
 // edit ends it. Helm's own request could do neither. recreates reports whether the Deployment is to have the
-// default, and deferred whether that waits for a rollout. It is safe for concurrent use.
-func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recreates, deferred bool, err error) {
-	written, err := d.Object.MarshalJSON()
+// default, and deferred whether that waits for a rollout. isEdited is set if Helm is about to write the object.
+// SyncStrategy is safe for concurrent use.
+func (a *Applier) SyncStrategy(ctx context.Context, rendered *unstructured.Unstructured, isEdited bool) (recreates, deferred bool, err error) {
+	written, err := rendered.MarshalJSON()
 	if err != nil {
 		return false, false, err
 	}
 	recreates = poddata.RecreatesInChart(written)
-	if !recreates && !d.Edited {
+	if !recreates && !isEdited {
 		return false, false, nil
 	}
 
@@ -90,7 +84,7 @@ func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recre
 	if err != nil {
 		return false, false, err
 	}
-	key := keyOf(d.Object.GroupVersionKind().GroupKind(), d.Object)
+	key := keyOf(rendered.GroupVersionKind().GroupKind(), rendered)
 	recreates = recreates && !autoscaled[key]
 
 	live, err := s.typed.AppsV1().Deployments(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
@@ -100,11 +94,11 @@ func (a *Applier) SyncStrategy(ctx context.Context, d RenderedDeployment) (recre
 	if err != nil {
 		return false, false, fmt.Errorf("get %s: %w", key, err)
 	}
-	if !d.Edited && isRolling(live) {
+	if !isEdited && isRolling(live) {
 		return recreates, recreates, nil
 	}
 
-	named, _, _ := unstructured.NestedString(d.Object.Object, "spec", "strategy", "type")
+	named, _, _ := unstructured.NestedString(rendered.Object, "spec", "strategy", "type")
 	desired := live.Spec.Strategy.Type
 	switch {
 	case recreates, named == string(appsv1.RecreateDeploymentStrategyType):

@@ -56,7 +56,7 @@ func TestDefaultStrategy(t *testing.T) {
 			if err := obj.UnmarshalJSON(docs(t, database("chart", spec))[0].Written); err != nil {
 				t.Fatal(err)
 			}
-			if _, _, err := r.SyncStrategy(t.Context(), applier.RenderedDeployment{Object: obj, Edited: edited}); err != nil {
+			if _, _, err := r.SyncStrategy(t.Context(), obj, edited); err != nil {
 				t.Fatal(err)
 			}
 		}

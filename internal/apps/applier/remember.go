@@ -54,12 +54,8 @@ func (a *addresses) requestIPs(spec map[string]any) {
 	if len(a.ClusterIPs) == 0 || isSpecified {
 		return
 	}
-	ips := make([]any, len(a.ClusterIPs))
-	for i, ip := range a.ClusterIPs {
-		ips[i] = ip
-	}
-	spec["clusterIP"] = ips[0]
-	spec["clusterIPs"] = ips
+	spec["clusterIP"] = a.ClusterIPs[0]
+	_ = unstructured.SetNestedStringSlice(spec, a.ClusterIPs, "clusterIPs") // only a nested field can fail
 }
 
 // requestPorts adds each former node port to a Service's spec, unless the spec has its own.
@@ -130,8 +126,7 @@ func clientConfigs(obj *unstructured.Unstructured) map[string]map[string]any {
 // be deleted. An object of a kind that has neither loses its tombstone.
 func (s session) rememberAllocations(ctx context.Context, key manifest.Key) error {
 	kind := kindOf(key)
-	hasCABundles := kind == apiServiceKind || isWebhookConfiguration(kind)
-	if kind != serviceKind && !hasCABundles {
+	if kind != serviceKind && !HasCABundles(key) {
 		s.tombstones.forget(key)
 		return nil
 	}

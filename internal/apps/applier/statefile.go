@@ -144,11 +144,7 @@ func (s *acceptedSet) save() error {
 }
 
 func readState(path string) (stateFile, error) {
-	data, err := keyring.ReadState(path)
-	if err != nil {
-		return stateFile{}, err
-	}
-	return statefile.Decode[stateFile](path, data, stateVersion)
+	return keyring.LoadState[stateFile](path, stateVersion)
 }
 
 // PredatesApplications reports whether an Applier's state file was last written by a release before 0.5.0.

@@ -25,9 +25,6 @@ import (
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-	"k8s.io/utils/ptr"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -234,16 +231,7 @@ func (s *stores) lossOf(ctx context.Context, e change, m move, isLive bool) ([]l
 	return losses, nil
 }
 
-func isScaledToZero(d manifest.Document) bool {
-	switch obj := d.Object.(type) {
-	case *appsv1.Deployment:
-		return ptr.Deref(obj.Spec.Replicas, 1) == 0
-	case *appsv1.StatefulSet:
-		return ptr.Deref(obj.Spec.Replicas, 1) == 0
-	default:
-		return false
-	}
-}
+func isScaledToZero(d manifest.Document) bool { return rollout.ReplicasOf(d) == 0 }
 
 // startsWithout reports whether a possible loss is certain.
 func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared, isLive bool) bool {

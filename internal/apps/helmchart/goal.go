@@ -3,6 +3,7 @@ package helmchart
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -130,9 +131,9 @@ func (c *Controller) Pasts(ctx context.Context) (map[string]Past, error) {
 
 func (h history) past() Past {
 	last := h.last()
-	good, found := h.numbered(cmp.Or(last.failure.Replaces, last.failure.LastGood))
-	if !found {
-		good, _ = h.lastWith(statusDeployed, statusSuperseded)
+	good, _ := h.lastWith(statusDeployed, statusSuperseded)
+	if i := slices.IndexFunc(h, func(r revision) bool { return r.number == cmp.Or(last.failure.Replaces, last.failure.LastGood) }); i >= 0 {
+		good = h[i]
 	}
 
 	past := Past{Applied: last.digest, Good: good.digest}

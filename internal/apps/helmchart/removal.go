@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 )
 
 // hookAttempts is how often a removal is attempted before its hooks are skipped.
@@ -109,7 +109,7 @@ func (o *operation) restore(ctx context.Context) error {
 
 	// A post-upgrade hook usually writes the CA bundle into a webhook, and a restore runs no hooks.
 	// A digest that matches no document causes an upgrade after the restore, which runs the hook.
-	if slices.ContainsFunc(keys, needsCABundle) && slices.ContainsFunc(c.Hooks, hook.followsUpgrade) {
+	if slices.ContainsFunc(keys, applier.HasCABundles) && slices.ContainsFunc(c.Hooks, hook.followsUpgrade) {
 		if err := o.patchRevision(ctx, o.release.Namespace, last, map[string]any{digestLabel: "restored"}, nil); err != nil {
 			return err
 		}
@@ -159,10 +159,6 @@ func (o *operation) hasClaims(ctx context.Context, list string) (bool, error) {
 		}
 	}
 	return true, nil
-}
-
-func needsCABundle(key manifest.Key) bool {
-	return strings.HasSuffix(key.Kind, "WebhookConfiguration") || key.Kind == "APIService"
 }
 
 func terminatingError(object string) error {

@@ -139,16 +139,6 @@ func (h history) wasDeployed() bool {
 	return ok
 }
 
-// numbered returns the revision that has the number.
-func (h history) numbered(number int) (revision, bool) {
-	for _, r := range h {
-		if r.number == number {
-			return r, true
-		}
-	}
-	return revision{}, false
-}
-
 // histories returns the history of every release in a namespace, or in all.
 func (c *Controller) histories(ctx context.Context, namespace string) (map[types.NamespacedName]history, error) {
 	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: "owner=helm"})

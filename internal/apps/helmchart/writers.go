@@ -43,7 +43,7 @@ func (g *guard) writeDeployment(req *http.Request, t target, body []byte) (*http
 		return g.send(req, body)
 	}
 
-	recreates, _, err := g.applier.SyncStrategy(req.Context(), applier.RenderedDeployment{Object: objects[i], Edited: true})
+	recreates, _, err := g.applier.SyncStrategy(req.Context(), objects[i], true)
 	if err != nil {
 		return statusResponse(err)
 	}
@@ -79,7 +79,7 @@ func (r *round) syncStrategies(ctx context.Context, objects *objectState) error 
 		if err := obj.UnmarshalJSON(d.Written); err != nil {
 			return err
 		}
-		_, deferred, err := r.cfg.Applier.SyncStrategy(ctx, applier.RenderedDeployment{Object: obj})
+		_, deferred, err := r.cfg.Applier.SyncStrategy(ctx, obj, false)
 		if err != nil {
 			return err
 		}

@@ -144,10 +144,11 @@ func (f *localFS) loadKustomization(path string, in input) error {
 		f.component = true
 	}
 	f.deprecations.report(path, &k)
-	if err := cmp.Or(checkAliases(in.data, true), checkKustomization(&k)); err != nil {
+	generators := generatorsOf(&k, in.name, positions)
+	if err := cmp.Or(checkAliases(in.data, true), checkKustomization(&k, generators)); err != nil {
 		return fmt.Errorf("%s: %w", in.name, err)
 	}
-	for _, g := range generatorsOf(&k, in.name, positions) {
+	for _, g := range generators {
 		if err := g.checkLiterals(); err != nil {
 			return err
 		}

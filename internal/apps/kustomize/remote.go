@@ -31,7 +31,7 @@ func checkPaths(paths ...string) error {
 // fileOf returns the path in a generator's "[key=]path".
 func fileOf(source string) string { return source[strings.Index(source, "=")+1:] }
 
-func checkKustomization(k *types.Kustomization) error {
+func checkKustomization(k *types.Kustomization, generators []generator) error {
 	if len(k.HelmCharts) > 0 || len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
 		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
 	}
@@ -55,15 +55,7 @@ func checkKustomization(k *types.Kustomization) error {
 		paths = append(paths, r.Path)
 	}
 
-	var sources []types.KvPairSources
-	for _, g := range k.ConfigMapGenerator {
-		sources = append(sources, g.KvPairSources)
-	}
-
-	for _, g := range k.SecretGenerator {
-		sources = append(sources, g.KvPairSources)
-	}
-	for _, s := range sources {
+	for _, s := range generators {
 		paths = append(paths, s.EnvSource)
 		paths = append(paths, s.EnvSources...)
 		for _, source := range s.FileSources {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -132,7 +133,7 @@ func (c *Change) updateObject(before, after manifest.Document) {
 		c.Effect = helmEffect(Update, before, after)
 	case equality.Semantic.DeepEqual(was, now):
 		// The pod template is unchanged.
-	case after.Key.Kind == "Deployment" || after.Key.Kind == "StatefulSet" || after.Key.Kind == "DaemonSet":
+	case rollout.IsServer(after.Key):
 		c.Effect = "its pods are replaced according to its update strategy"
 		c.stopPods(before)
 	case after.Key.Kind == "Job":
@@ -197,7 +198,6 @@ func restarts(before, after *v1.Pod) string {
 		if hashes[c.Name] != criconfig.Hash(&c) {
 			names = append(names, c.Name)
 		}
-		delete(hashes, c.Name)
 	}
 	if len(names) > 0 {
 		return "the pod has a fixed UID and is updated in place; these containers restart: " + strings.Join(names, ", ")

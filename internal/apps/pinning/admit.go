@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -95,17 +95,11 @@ func (w Workload) digestsFor(pod *v1.Pod) Digests {
 // ownerOf returns the Deployment, StatefulSet or DaemonSet of a pod, or the zero value.
 func ownerOf(pod *v1.Pod) health.Object {
 	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil || owner.APIVersion != appsv1.SchemeGroupVersion.String() {
+	key := workload.Of(pod)
+	if owner == nil || owner.APIVersion != appsv1.SchemeGroupVersion.String() || key.Kind == "ReplicaSet" {
 		return health.Object{}
 	}
-	if owner.Kind != "ReplicaSet" {
-		return health.Object{Kind: owner.Kind, Namespace: pod.Namespace, Name: owner.Name}
-	}
-	name, ok := strings.CutSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
-	if !ok {
-		return health.Object{}
-	}
-	return health.Object{Kind: "Deployment", Namespace: pod.Namespace, Name: name}
+	return health.Object(key)
 }
 
 // imageUsers returns a pod's containers, and a container without a name for each image volume.

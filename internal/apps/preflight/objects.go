@@ -75,11 +75,7 @@ func (r *run) mayResolve(rejection applier.Rejection) bool {
 		return true
 	}
 
-	others := r.Removed()
-	for _, c := range r.Written() {
-		others = append(others, c.New)
-	}
-	return slices.ContainsFunc(others, func(d manifest.Document) bool {
+	return r.changes(func(d manifest.Document) bool {
 		switch {
 		case d.Key == rejection.Key:
 			return false

@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
@@ -160,7 +161,7 @@ func stopsFirst(d manifest.Document, replicas int32) bool {
 		return n == 0
 	}
 	// The one-writer rule stops the old pod whatever the strategy, unless the data is shared on purpose.
-	isOnlyWriter := replicas == 1 && rollout.HasData([]manifest.Document{d}) && !declaresSharing(d)
+	isOnlyWriter := replicas == 1 && rollout.HasData([]manifest.Document{d}) && !writers.DeclaresSharing(d.Object)
 
 	switch obj := d.Object.(type) {
 	case *appsv1.Deployment:
@@ -177,9 +178,4 @@ func stopsFirst(d manifest.Document, replicas int32) bool {
 	default:
 		return false
 	}
-}
-
-func declaresSharing(d manifest.Document) bool {
-	pod, _ := d.Pod()
-	return poddata.DeclaresSharing(d.Meta().GetAnnotations()) || (pod != nil && poddata.DeclaresSharing(pod.Annotations))
 }

@@ -41,7 +41,7 @@ func (r *run) checkNode(context.Context) error {
 // what ends the shortage.
 func (r *run) lacksRoom(d manifest.Document) (cause, remedy string) {
 	_, exists := r.snapshot.Replicas(d.Key)
-	_, current := r.snapshot.Current(rollout.ObjectOf(d.Key))
+	_, current := r.snapshot.Current(d.Key)
 	if !r.snapshot.WouldRun(d) || (exists && rollout.CountReady(current) == 0) {
 		return "", ""
 	}

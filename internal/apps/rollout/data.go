@@ -12,10 +12,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // riskOf describes the data that a new container of a workload could change, or returns "". A container
@@ -86,18 +88,11 @@ func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document)
 
 // MayWrite reports whether a workload has a pod that has not ended, or may get one at any time.
 func (s *Snapshot) MayWrite(key manifest.Key) bool {
-	w := s.workloads[ObjectOf(key)]
-	if w == nil {
-		return false
-	}
+	w := s.workloadOf(key)
 	if cronJob, ok := w.object.(*batchv1.CronJob); ok && !ptr.Deref(cronJob.Spec.Suspend, false) {
 		return true
 	}
-	return w.desired > 0 || slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return !hasEnded(pod) })
-}
-
-func hasEnded(pod *v1.Pod) bool {
-	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
+	return w.desired > 0 || slices.ContainsFunc(w.pods(), func(pod *v1.Pod) bool { return !podutil.IsPodTerminal(pod) })
 }
 
 // SpecsOf returns the pod spec of a document, or one for each replica if the replicas have their own claims.
@@ -134,10 +129,8 @@ func ClaimsOf(docs []manifest.Document) sets.Set[manifest.Key] {
 	claims := sets.New[manifest.Key]()
 	for _, d := range docs {
 		for _, spec := range SpecsOf(d) {
-			for _, v := range spec.Volumes {
-				if v.PersistentVolumeClaim != nil {
-					claims.Insert(manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: v.PersistentVolumeClaim.ClaimName})
-				}
+			for _, name := range kubeworkload.PersistentClaims(spec) {
+				claims.Insert(manifest.Key{Kind: kindClaim, Namespace: d.Key.Namespace, Name: name})
 			}
 		}
 	}

@@ -2,13 +2,10 @@ package rollout
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -24,34 +21,18 @@ type Task struct {
 
 // InspectTask returns the state of a Job or a Pod, which is zero if the object does not exist.
 func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, error) {
-	pods, err := c.listPods(ctx)
+	s, err := c.Snapshot(ctx)
 	if err != nil {
 		return Task{}, err
 	}
 
-	s := &Snapshot{now: time.Now(), pods: pods}
-	if err := c.addSurroundings(ctx, s); err != nil {
-		return Task{}, err
-	}
-
 	var task Task
-	if object.Kind == kindJob {
-		job, err := c.Client.BatchV1().Jobs(object.Namespace).Get(ctx, object.Name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return Task{}, nil
-		}
-		if err != nil {
-			return Task{}, fmt.Errorf("read %s: %w", object, err)
-		}
-		w := jobWorkload(job, pods)
-		task = s.taskOf(w, job.CreationTimestamp.Time)
-		task.Working = !w.finished && !s.cannotStart(w)
-	} else {
-		i := slices.IndexFunc(pods, func(pod *v1.Pod) bool { return pod.Namespace == object.Namespace && pod.Name == object.Name })
-		if i < 0 {
-			return Task{}, nil
-		}
-		pod := pods[i]
+	i := slices.IndexFunc(s.pods, func(pod *v1.Pod) bool { return health.Pod(pod.Namespace, pod.Name) == object })
+	if job := s.workloads[object]; job != nil {
+		task = s.taskOf(job, job.created)
+		task.Working = !job.finished && !s.cannotStart(job)
+	} else if i >= 0 {
+		pod := s.pods[i]
 		w := &workload{current: []*v1.Pod{pod}}
 		task = s.taskOf(w, pod.CreationTimestamp.Time)
 		task.Working = IsActive(pod) && !s.symptomOf(w).cannotStart()

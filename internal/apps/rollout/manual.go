@@ -5,32 +5,36 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// Object returns a workload as it is in the API, or nil.
-func (s *Snapshot) Object(object health.Object) metav1.Object {
-	if w := s.workloads[object]; w != nil {
-		return w.object
-	}
-	return nil
-}
-
-// IsScaledToZero reports whether a Deployment or StatefulSet has no replicas.
-func (s *Snapshot) IsScaledToZero(object health.Object) bool {
-	w := s.workloads[object]
-	return w != nil && w.desired == 0 && (object.Kind == kindDeployment || object.Kind == kindStatefulSet)
-}
-
 // HasRunningJob reports whether a CronJob has a Job whose containers have started, and that has not ended.
-func (s *Snapshot) HasRunningJob(object health.Object) bool {
-	w := s.workloads[object]
+func (s *Snapshot) HasRunningJob(key manifest.Key) bool {
 	isAtWork := func(pod *v1.Pod) bool { return IsActive(pod) && len(runsOf(pod)) > 0 }
-	return w != nil && object.Kind == kindCronJob && slices.ContainsFunc(w.pods(), isAtWork)
+	return key.Kind == kindCronJob && slices.ContainsFunc(s.PodsOf(key), isAtWork)
+}
+
+// HasManualUpdates reports whether the controller of a server leaves outdated pods to the owner, as with a paused
+// Deployment, the strategy OnDelete or a partition.
+func HasManualUpdates(server runtime.Object) bool {
+	switch obj := server.(type) {
+	case *appsv1.Deployment:
+		return obj.Spec.Paused
+	case *appsv1.StatefulSet:
+		rolling := obj.Spec.UpdateStrategy.RollingUpdate
+		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType || (rolling != nil && ptr.Deref(rolling.Partition, 0) > 0)
+	case *appsv1.DaemonSet:
+		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
+	default:
+		return false
+	}
 }
 
 // KubectlFields returns the fields of an object's spec that only kubectl has set, in commands since a time.

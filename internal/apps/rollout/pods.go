@@ -7,6 +7,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
@@ -155,23 +157,14 @@ func containerStatuses(pod *v1.Pod) []v1.ContainerStatus {
 
 // condition returns a condition of a pod, or zero.
 func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
-	for _, c := range pod.Status.Conditions {
-		if c.Type == kind {
-			return c
-		}
-	}
-	return v1.PodCondition{}
+	_, c := podutil.GetPodCondition(&pod.Status, kind)
+	return ptr.Deref(c, v1.PodCondition{})
 }
 
 // IsActive reports whether a pod has neither ended nor been deleted.
-func IsActive(pod *v1.Pod) bool {
-	isTerminal := pod.Status.Phase == v1.PodFailed || pod.Status.Phase == v1.PodSucceeded
-	return pod.DeletionTimestamp == nil && !isTerminal
-}
+func IsActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !podutil.IsPodTerminal(pod) }
 
-func isReady(pod *v1.Pod) bool {
-	return IsActive(pod) && condition(pod, v1.PodReady).Status == v1.ConditionTrue
-}
+func isReady(pod *v1.Pod) bool { return IsActive(pod) && podutil.IsPodReady(pod) }
 
 // isUnready reports whether a pod should be ready, and is not.
 func isUnready(pod *v1.Pod) bool { return IsActive(pod) && !isReady(pod) }

@@ -153,8 +153,7 @@ func Settle(all []Reconfiguration, s *Snapshot, paused sets.Set[manifest.Key]) S
 	var result Settlement
 	recorded := sets.New[string]() // a container belongs to the first change that it has missed
 	for _, r := range all {
-		object := ObjectOf(r.Workload)
-		w := s.workloads[object]
+		w := s.workloads[ObjectOf(r.Workload)]
 		switch {
 		case w == nil:
 			continue
@@ -168,7 +167,7 @@ func Settle(all []Reconfiguration, s *Snapshot, paused sets.Set[manifest.Key]) S
 			continue
 		case !r.Replace || w.manual || paused.Has(r.Workload):
 			r.Containers = sets.List(runningContainers(r.outdatedPods(w)).Difference(recorded))
-		case s.Stamp(object) != "" && !r.Drift:
+		case s.Stamp(r.Workload) != "" && !r.Drift:
 			// The new stamp has replaced the pods.
 		case !r.NewTemplate || len(r.outdatedPods(w)) > 0:
 			result.Replace = append(result.Replace, r)

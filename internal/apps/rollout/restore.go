@@ -8,7 +8,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -39,7 +38,7 @@ func Restore(good, active []manifest.Document) []manifest.Document {
 // retainingClaims returns a document whose application deletes no claim, even if it scales a StatefulSet down.
 func retainingClaims(d manifest.Document) manifest.Document {
 	set, ok := d.Object.(*appsv1.StatefulSet)
-	if !ok || retentionOf(set).WhenScaled != appsv1.DeletePersistentVolumeClaimRetentionPolicyType {
+	if !ok || set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled != appsv1.DeletePersistentVolumeClaimRetentionPolicyType { // the parser sets a policy
 		return d
 	}
 	set = set.DeepCopy()
@@ -48,10 +47,6 @@ func retainingClaims(d manifest.Document) manifest.Document {
 	// Written is canonical JSON, so the field has only this spelling.
 	d.Written = bytes.ReplaceAll(d.Written, []byte(`"whenScaled":"Delete"`), []byte(`"whenScaled":"Retain"`))
 	return d
-}
-
-func retentionOf(set *appsv1.StatefulSet) appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy {
-	return ptr.Deref(set.Spec.PersistentVolumeClaimRetentionPolicy, appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{})
 }
 
 // isIrreversible reports whether a return to an earlier version of a document could harm data, or cannot

@@ -80,7 +80,7 @@ func TestRestoreRetainsClaims(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, d := range []manifest.Document{d, saved} {
-			if got := retentionOf(d.Object.(*appsv1.StatefulSet)).WhenScaled; string(got) != want {
+			if got := d.Object.(*appsv1.StatefulSet).Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled; string(got) != want {
 				t.Errorf("whenScaled after %s: got %s, want %s", failed, got, want)
 			}
 		}

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -58,9 +59,9 @@ type Snapshot struct {
 // Snapshot reads the workloads. Its number of requests does not depend on theirs. Its objects are shared, and
 // have managed fields only if the Cluster has no Cache.
 func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
-	pods, err := c.listPods(ctx)
+	pods, err := cachedlist.List[*v1.Pod](ctx, c.Cache, v1.SchemeGroupVersion.WithResource("pods"), c.Client.CoreV1().Pods("").List)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list pods: %w", err)
 	}
 
 	s := &Snapshot{now: time.Now(), pods: pods, workloads: map[health.Object]*workload{}}
@@ -75,44 +76,42 @@ func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
 	return s, nil
 }
 
+// workloadOf returns the workload with a key. If there is none, the result has no object and no pods.
+func (s *Snapshot) workloadOf(key manifest.Key) *workload {
+	return cmp.Or(s.workloads[ObjectOf(key)], &workload{stale: true})
+}
+
+// Object returns a workload as it is in the API, or nil.
+func (s *Snapshot) Object(key manifest.Key) metav1.Object { return s.workloadOf(key).object }
+
 // Current returns the pod template of a workload, and the active pods that were created from it. The
 // template is nil if the workload does not exist, or if its controller has not seen the template yet.
-func (s *Snapshot) Current(object health.Object) (*v1.PodTemplateSpec, []*v1.Pod) {
-	w := s.workloads[object]
-	if w == nil || w.stale {
+func (s *Snapshot) Current(key manifest.Key) (*v1.PodTemplateSpec, []*v1.Pod) {
+	w := s.workloadOf(key)
+	if w.stale {
 		return nil, nil
 	}
 	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !IsActive(pod) })
 }
 
 // Stamp returns the [applier.StampAnnotation] in the pod template of a workload, or "".
-func (s *Snapshot) Stamp(object health.Object) string {
-	if w := s.workloads[object]; w != nil {
-		return w.template.Annotations[applier.StampAnnotation]
-	}
-	return ""
+func (s *Snapshot) Stamp(key manifest.Key) string {
+	return s.workloadOf(key).template.Annotations[applier.StampAnnotation]
 }
 
 // Pods returns all pods.
 func (s *Snapshot) Pods() []*v1.Pod { return s.pods }
 
 // PodsOf returns the pods of a workload, of any template.
-func (s *Snapshot) PodsOf(key manifest.Key) []*v1.Pod {
-	if w := s.workloads[ObjectOf(key)]; w != nil {
-		return w.pods()
-	}
-	return nil
-}
+func (s *Snapshot) PodsOf(key manifest.Key) []*v1.Pod { return s.workloadOf(key).pods() }
 
 // HasReadyPod reports whether a workload has a ready pod of any template.
 func (s *Snapshot) HasReadyPod(key manifest.Key) bool { return CountReady(s.PodsOf(key)) > 0 }
 
 // Replicas returns the number of pods that a workload's controller aims for, and whether the workload exists.
 func (s *Snapshot) Replicas(key manifest.Key) (n int32, exists bool) {
-	if w := s.workloads[ObjectOf(key)]; w != nil {
-		return w.desired, true
-	}
-	return 0, false
+	w := s.workloadOf(key)
+	return w.desired, w.object != nil
 }
 
 // IsWorking reports whether a Job has not finished, and is not stuck before its start.
@@ -123,7 +122,7 @@ func (s *Snapshot) IsWorking(job manifest.Key) bool {
 
 // AsApplied returns a document with the object that its workload has in the API, if there is one.
 func (s *Snapshot) AsApplied(d manifest.Document) manifest.Document {
-	if obj, ok := s.Object(ObjectOf(d.Key)).(runtime.Object); ok {
+	if obj, ok := s.Object(d.Key).(runtime.Object); ok {
 		d.Object = obj
 	}
 	return d
@@ -151,14 +150,6 @@ func (s *Snapshot) add(kind string, obj metav1.Object, w *workload) {
 	w.created = obj.GetCreationTimestamp().Time
 	w.object = obj
 	s.workloads[health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()}] = w
-}
-
-func (c *Cluster) listPods(ctx context.Context) ([]*v1.Pod, error) {
-	pods, err := cachedlist.List[*v1.Pod](ctx, c.Cache, v1.SchemeGroupVersion.WithResource("pods"), c.Client.CoreV1().Pods("").List)
-	if err != nil {
-		return nil, fmt.Errorf("list pods: %w", err)
-	}
-	return pods, nil
 }
 
 func (c *Cluster) addDeployments(ctx context.Context, s *Snapshot) error {
@@ -243,10 +234,11 @@ func (c *Cluster) addSurroundings(ctx context.Context, s *Snapshot) error {
 
 	// Events are many, and only the cause of a missing pod or sandbox is not in a pod's status.
 	lacksPod := func(w *workload) bool {
-		return !w.finished && w.creator != "" && int32(len(w.current)) < max(w.desired, 1)
+		waiting, others := w.countWaitingForData()
+		return !w.finished && w.creator != "" && waiting+others < max(w.desired, 1)
 	}
 	isPending := func(pod *v1.Pod) bool { return pod.Status.Phase == v1.PodPending }
-	if s.workloads != nil && !slices.ContainsFunc(s.pods, isPending) && !slices.ContainsFunc(slices.Collect(maps.Values(s.workloads)), lacksPod) {
+	if !slices.ContainsFunc(s.pods, isPending) && !slices.ContainsFunc(slices.Collect(maps.Values(s.workloads)), lacksPod) {
 		return nil
 	}
 	warnings, err := c.Client.CoreV1().Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=" + v1.EventTypeWarning})

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -15,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A revision is
@@ -39,57 +37,37 @@ type replacement struct {
 	pod        string
 }
 
-// A Scope selects the StatefulSets and CronJobs to sweep. All others behave as they do upstream.
-type Scope []health.Object
-
-func (s Scope) owns(kind string, obj metav1.Object) bool {
-	return slices.Contains(s, health.Object{Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()})
-}
-
-// Sweep runs once. It reports whether pods or Jobs of earlier revisions remain, so that it must run again.
-func (sw *Sweeper) Sweep(ctx context.Context, scope Scope) (again bool, err error) {
-	rolling, err := sw.sweepPods(ctx, scope)
-	if err != nil {
-		return true, err
-	}
-	unfinished, err := sw.sweepJobs(ctx, scope)
-	if err != nil {
-		return true, err
-	}
-	return rolling || unfinished, nil
-}
-
-func (sw *Sweeper) sweepPods(ctx context.Context, scope Scope) (again bool, err error) {
-	c := sw.Cluster
-	list, err := c.Client.AppsV1().StatefulSets("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return true, fmt.Errorf("list StatefulSets: %w", err)
-	}
-
-	sets := slices.DeleteFunc(list.Items, func(set appsv1.StatefulSet) bool { return !scope.owns(kindStatefulSet, &set) })
-	if len(sets) == 0 {
-		return false, nil
-	}
-
-	pods, err := c.listPods(ctx)
-	if err != nil {
-		return true, err
-	}
-
-	for _, set := range sets {
-		stuck, rolling := stuckPods(&set, pods)
-		again = again || rolling
-		for _, pod := range stuck {
-			if err := sw.replace(ctx, &set, pod); err != nil {
-				return true, err
-			}
+// Sweep runs once for the StatefulSets and CronJobs in scope. All others behave as they do upstream. It reports
+// whether pods or Jobs of earlier revisions remain, so that it must run again.
+func (sw *Sweeper) Sweep(ctx context.Context, s *Snapshot, scope []manifest.Key) (again bool, err error) {
+	for _, key := range scope {
+		remains := false
+		switch w := s.workloadOf(key); obj := w.object.(type) {
+		case *appsv1.StatefulSet:
+			remains, err = sw.sweepPods(ctx, obj, w)
+		case *batchv1.CronJob:
+			remains, err = sw.sweepJobs(ctx, obj, s)
 		}
+		if err != nil {
+			return true, err
+		}
+		again = again || remains
 	}
 
 	if !again {
 		sw.replaced = nil
 	}
 	return again, nil
+}
+
+func (sw *Sweeper) sweepPods(ctx context.Context, set *appsv1.StatefulSet, w *workload) (remain bool, _ error) {
+	stuck, rolling := w.stuckPods()
+	for _, pod := range stuck {
+		if err := sw.replace(ctx, set, pod); err != nil {
+			return true, err
+		}
+	}
+	return rolling, nil
 }
 
 // replace deletes a stuck pod, so that its StatefulSet creates it again from the present revision.
@@ -115,28 +93,19 @@ func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1
 	return nil
 }
 
-func (sw *Sweeper) sweepJobs(ctx context.Context, scope Scope) (again bool, err error) {
-	c := sw.Cluster
-	jobs, err := c.abandonedJobs(ctx, scope)
-	if err != nil || len(jobs) == 0 {
-		return false, err
-	}
-
-	pods, err := c.listPods(ctx)
-	if err != nil {
-		return true, err
-	}
-
-	s := &Snapshot{now: time.Now(), pods: pods}
-	if err := c.addSurroundings(ctx, s); err != nil {
-		return true, err
-	}
-
-	for _, job := range jobs {
-		if !s.cannotStart(jobWorkload(&job, pods)) {
+// sweepJobs deletes the unfinished Jobs that cannot start, if their CronJob has another template by now.
+func (sw *Sweeper) sweepJobs(ctx context.Context, cronJob *batchv1.CronJob, s *Snapshot) (remain bool, _ error) {
+	for _, w := range s.workloads {
+		job, isJob := w.object.(*batchv1.Job)
+		if !isJob || w.finished || !metav1.IsControlledBy(job, cronJob) || !isOutdated(job, cronJob) {
 			continue
 		}
-		err := c.Client.BatchV1().Jobs(job.Namespace).Delete(ctx, job.Name, ifUnchanged(&job))
+		remain = true
+		if !s.cannotStart(w) {
+			continue
+		}
+
+		err := sw.Cluster.Client.BatchV1().Jobs(job.Namespace).Delete(ctx, job.Name, ifUnchanged(job))
 		if hasChanged(err) {
 			continue
 		}
@@ -145,50 +114,17 @@ func (sw *Sweeper) sweepJobs(ctx context.Context, scope Scope) (again bool, err 
 		}
 		sw.Log.Info("deleted a Job of an abandoned revision that cannot start", "name", job.Namespace+"/"+job.Name)
 	}
-	return true, nil
-}
-
-// abandonedJobs returns the unfinished Jobs whose template is no longer desired.
-func (c *Cluster) abandonedJobs(ctx context.Context, scope Scope) ([]batchv1.Job, error) {
-	cronJobs, err := c.Client.BatchV1().CronJobs("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list CronJobs: %w", err)
-	}
-
-	owned := slices.DeleteFunc(cronJobs.Items, func(c batchv1.CronJob) bool { return !scope.owns(kindCronJob, &c) })
-	if len(owned) == 0 {
-		return nil, nil
-	}
-
-	jobs, err := c.Client.BatchV1().Jobs("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list Jobs: %w", err)
-	}
-
-	var abandoned []batchv1.Job
-	for _, job := range jobs.Items {
-		if isFinished(&job) {
-			continue
-		}
-		outdated := slices.ContainsFunc(owned, func(cronJob batchv1.CronJob) bool {
-			return metav1.IsControlledBy(&job, &cronJob) && isOutdated(&job, &cronJob)
-		})
-		if outdated {
-			abandoned = append(abandoned, job)
-		}
-	}
-	return abandoned, nil
+	return remain, nil
 }
 
 // stuckPods returns the pods of earlier revisions that prevent a StatefulSet from rolling out the present
 // revision. It also reports whether there are pods of earlier revisions at all. A pod that has been ready
 // and is only recovering, as after a reboot, is left to the controller.
-func stuckPods(set *appsv1.StatefulSet, pods []*v1.Pod) (stuck []*v1.Pod, rolling bool) {
-	w := statefulSetWorkload(set, pods)
+func (w *workload) stuckPods() (stuck []*v1.Pod, rolling bool) {
 	switch {
 	case w.manual:
 		return nil, false
-	case set.Status.ObservedGeneration < set.Generation:
+	case w.stale:
 		return nil, true
 	}
 	for _, pod := range w.previous {
@@ -216,13 +152,6 @@ func (s *Snapshot) cannotStart(w *workload) bool {
 // isOutdated reports whether a CronJob has another pod template than one of its Jobs.
 func isOutdated(job *batchv1.Job, c *batchv1.CronJob) bool {
 	return !equality.Semantic.DeepEqual(job.Spec.Template.Spec, c.Spec.JobTemplate.Spec.Template.Spec)
-}
-
-func isFinished(job *batchv1.Job) bool {
-	return slices.ContainsFunc(job.Status.Conditions, func(c batchv1.JobCondition) bool {
-		isFinal := c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed
-		return isFinal && c.Status == v1.ConditionTrue
-	})
 }
 
 // ifUnchanged returns the options that delete an object only in the state in which it was read.

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -8,6 +9,12 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func ownedPod(state string, owner metav1.Object) *v1.Pod {
@@ -41,7 +48,7 @@ func TestStuckPods(t *testing.T) {
 			}
 			pod := ownedPod(tc.state, set)
 			pod.Labels[appsv1.StatefulSetRevisionLabel] = tc.revision
-			stuck, _ := stuckPods(set, []*v1.Pod{pod})
+			stuck, _ := statefulSetWorkload(set, []*v1.Pod{pod}).stuckPods()
 			if got := len(stuck) > 0; got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
@@ -67,6 +74,40 @@ func TestJobCannotStart(t *testing.T) {
 		}
 		if got := s.cannotStart(jobWorkload(job, s.pods)); got != want {
 			t.Errorf("pods %q: got %v, want %v", states, got, want)
+		}
+	}
+}
+
+func TestSweep(t *testing.T) {
+	meta := func(name string) metav1.ObjectMeta {
+		return metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name)}
+	}
+	set := &appsv1.StatefulSet{ObjectMeta: meta("db"), Status: appsv1.StatefulSetStatus{UpdateRevision: "new"}}
+	cronJob := &batchv1.CronJob{ObjectMeta: meta("backup")}
+	job := &batchv1.Job{ObjectMeta: meta("backup-1")}
+	job.OwnerReferences = []metav1.OwnerReference{{UID: cronJob.UID, Controller: new(true)}}
+	job.Spec.Template.Spec.Hostname = "outdated"
+
+	for key, want := range map[manifest.Key]string{
+		{Kind: kindStatefulSet, Namespace: "default", Name: "db"}:    "crashing",
+		{Kind: kindCronJob, Namespace: "default", Name: "backup"}:    "backup-1",
+		{Kind: kindStatefulSet, Namespace: "default", Name: "other"}: "",
+	} {
+		client := fake.NewClientset(set, cronJob, job, ownedPod("crashing", set), ownedPod("no-image", job))
+		sw := Sweeper{Cluster: &Cluster{Client: client}, Log: slog.New(slog.DiscardHandler)}
+		s, err := sw.Cluster.Snapshot(t.Context())
+		testkit.Must(t, err)
+		again, err := sw.Sweep(t.Context(), s, []manifest.Key{key})
+		testkit.Must(t, err)
+
+		var got string
+		for _, action := range client.Actions() {
+			if deletion, ok := action.(clienttesting.DeleteActionImpl); ok {
+				got += deletion.Name
+			}
+		}
+		if got != want || again != (want != "") {
+			t.Errorf("%s: got %q deleted and again: %t, want %q", key, got, again, want)
 		}
 	}
 }

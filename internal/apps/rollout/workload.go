@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	jobutil "k8s.io/kubernetes/pkg/controller/job/util"
 	"k8s.io/utils/ptr"
 )
 
@@ -34,8 +36,7 @@ type workload struct {
 	desired int32
 	// deadline is how long a rollout may make no progress.
 	deadline time.Duration
-	// manual is set if the controller does not replace all pods by itself, as with a paused Deployment, the
-	// strategy OnDelete or a partition.
+	// manual is the result of [HasManualUpdates].
 	manual bool
 	// excluded is set for a DaemonSet that has no pod because its template does not match the node.
 	excluded bool
@@ -54,11 +55,11 @@ type workload struct {
 
 func (w *workload) pods() []*v1.Pod { return slices.Concat(w.current, w.previous) }
 
-// collect sorts the pods that a workload owns into current and previous ones.
-func (w *workload) collect(pods []*v1.Pod, owns, isCurrent func(*v1.Pod) bool) {
+// collect sorts the pods that owner controls into current and previous ones.
+func (w *workload) collect(pods []*v1.Pod, owner metav1.Object, isCurrent func(*v1.Pod) bool) {
 	for _, pod := range pods {
 		switch {
-		case !owns(pod):
+		case !metav1.IsControlledBy(pod, owner):
 		case isCurrent(pod):
 			w.current = append(w.current, pod)
 		default:
@@ -67,16 +68,12 @@ func (w *workload) collect(pods []*v1.Pod, owns, isCurrent func(*v1.Pod) bool) {
 	}
 }
 
-func controlledBy(owner metav1.Object) func(*v1.Pod) bool {
-	return func(pod *v1.Pod) bool { return metav1.IsControlledBy(pod, owner) }
-}
-
 func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsBySet map[types.UID][]*v1.Pod) *workload {
 	const revisionAnnotation = "deployment.kubernetes.io/revision"
 	deadline := time.Duration(ptr.Deref(d.Spec.ProgressDeadlineSeconds, 0)) * time.Second
 	w := &workload{
 		generation: d.Generation, template: d.Spec.Template, desired: ptr.Deref(d.Spec.Replicas, 1),
-		deadline: deadlineOf(d, deadline), manual: d.Spec.Paused,
+		deadline: deadlineOf(d, deadline), manual: HasManualUpdates(d),
 	}
 	w.stale = d.Status.ObservedGeneration < d.Generation
 	for _, set := range sets {
@@ -84,21 +81,19 @@ func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsByS
 		if isCurrent {
 			w.creator = set.UID
 		}
-		w.collect(podsBySet[set.UID], controlledBy(set), func(*v1.Pod) bool { return isCurrent })
+		w.collect(podsBySet[set.UID], set, func(*v1.Pod) bool { return isCurrent })
 	}
 	return w
 }
 
 func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {
-	strategy := s.Spec.UpdateStrategy
-	partitioned := strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
 	w := &workload{
 		generation: s.Generation, template: s.Spec.Template, desired: ptr.Deref(s.Spec.Replicas, 1), creator: s.UID,
 		deadline: deadlineOf(s, startupAllowance(&s.Spec.Template.Spec, s.Spec.MinReadySeconds)),
-		manual:   strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitioned,
+		manual:   HasManualUpdates(s),
 	}
 	w.stale = s.Status.ObservedGeneration < s.Generation
-	w.collect(pods, controlledBy(s), func(pod *v1.Pod) bool {
+	w.collect(pods, s, func(pod *v1.Pod) bool {
 		return !w.stale && pod.Labels[appsv1.StatefulSetRevisionLabel] == s.Status.UpdateRevision
 	})
 	return w
@@ -108,7 +103,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	w := &workload{
 		generation: d.Generation, template: d.Spec.Template, desired: d.Status.DesiredNumberScheduled, creator: d.UID,
 		deadline: deadlineOf(d, startupAllowance(&d.Spec.Template.Spec, d.Spec.MinReadySeconds)),
-		manual:   d.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType,
+		manual:   HasManualUpdates(d),
 	}
 	var newest appsv1.ControllerRevision
 	for _, revision := range revisions {
@@ -118,7 +113,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	}
 
 	w.stale = d.Status.ObservedGeneration < d.Generation
-	w.collect(pods, controlledBy(d), func(pod *v1.Pod) bool {
+	w.collect(pods, d, func(pod *v1.Pod) bool {
 		return !w.stale && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
 	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), IsActive)
@@ -127,8 +122,8 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 }
 
 func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
-	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: isFinished(job)}
-	w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return true })
+	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: jobutil.IsJobFinished(job)}
+	w.collect(pods, job, func(*v1.Pod) bool { return true })
 	return w
 }
 
@@ -136,7 +131,7 @@ func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *wo
 	w := &workload{generation: c.Generation, template: c.Spec.JobTemplate.Spec.Template}
 	for i := range jobs {
 		if job := &jobs[i]; metav1.IsControlledBy(job, c) {
-			w.collect(pods, controlledBy(job), func(*v1.Pod) bool { return !isOutdated(job, c) })
+			w.collect(pods, job, func(*v1.Pod) bool { return !isOutdated(job, c) })
 		}
 	}
 	return w
@@ -148,10 +143,7 @@ func deadlineOf(obj metav1.Object, own time.Duration) time.Duration {
 	if d, err := time.ParseDuration(annotation); err == nil && d > 0 {
 		return d
 	}
-	if own == 0 {
-		return DefaultDeadline
-	}
-	return own
+	return cmp.Or(own, DefaultDeadline)
 }
 
 // livenessAllowance returns how long a pod can stay ready although a liveness probe fails from the start: until

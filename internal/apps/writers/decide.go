@@ -6,6 +6,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 )
@@ -138,7 +139,7 @@ func (f facts) checkReplica(other podFacts) decision {
 // It leaves the data to a current pod, even if that pod has not started yet.
 func (f facts) checkOutdatedReplica(other podFacts, data poddata.Location) decision {
 	switch {
-	case !other.Started && (other.outdated || f.pod.workload.hasManualUpdates()):
+	case !other.Started && (other.outdated || rollout.HasManualUpdates(f.pod.workload.live)):
 		// The other pod has no better right to the data: it is outdated too, or the owner has halted the update.
 		return decision{}
 	case f.pod.workload.isReplicated():
@@ -295,7 +296,7 @@ func (f facts) checkReservation(c competitor) decision {
 // evictable returns a pod that the candidate waits for, if the node may delete that pod. The node deletes only what
 // the controller of an application's workload would delete later anyway.
 func evictable(pod podFacts) []*v1.Pod {
-	if !pod.outdated || !pod.workload.managed || pod.workload.hasManualUpdates() {
+	if !pod.outdated || !pod.workload.managed || rollout.HasManualUpdates(pod.workload.live) {
 		return nil
 	}
 	return []*v1.Pod{pod.Pod}

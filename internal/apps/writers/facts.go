@@ -8,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -105,21 +104,6 @@ func (w workloadFacts) allowsCopies() bool { return w.shares || w.chartShares }
 // allowsOverlap reports whether the workload's pods may write its data together with each other and with their
 // successors. The annotation of a HelmChart does not cover a single replica, which may be the chart's database.
 func (w workloadFacts) allowsOverlap() bool { return w.shares || (w.chartShares && w.isReplicated()) }
-
-// hasManualUpdates reports whether the owner chooses when outdated pods are replaced.
-func (w workloadFacts) hasManualUpdates() bool {
-	switch obj := w.live.(type) {
-	case *appsv1.Deployment:
-		return obj.Spec.Paused
-	case *appsv1.StatefulSet:
-		rolling := obj.Spec.UpdateStrategy.RollingUpdate
-		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType || (rolling != nil && ptr.Deref(rolling.Partition, 0) > 0)
-	case *appsv1.DaemonSet:
-		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
-	default:
-		return false
-	}
-}
 
 // contested returns the data that the candidate has in common with another pod, except the data that is evidently
 // shared on purpose.

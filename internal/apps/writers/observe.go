@@ -10,12 +10,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	deploymentutil "k8s.io/kubernetes/pkg/controller/deployment/util"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -197,7 +197,7 @@ func (r reader) workload(ctx context.Context, key workload.Key) (workloadFacts, 
 
 	chartAnnotations, hasChart := r.declared.Releases[w.release]
 	w.managed = isDeclared || hasChart || w.pruned
-	w.shares = declaresSharing(w.live) || declaresSharing(w.declared)
+	w.shares = DeclaresSharing(w.live) || DeclaresSharing(w.declared)
 	w.chartShares = poddata.DeclaresSharing(chartAnnotations)
 	r.workloads[key] = w
 	return w, nil
@@ -295,7 +295,7 @@ func (r reader) isOutdated(ctx context.Context, w workloadFacts, pod *v1.Pod) (b
 		if !exists {
 			return err == nil, err // only the ReplicaSets of earlier templates are deleted
 		}
-		return !equality.Semantic.DeepEqual(withoutHash(set.Spec.Template), withoutHash(obj.Spec.Template)), nil
+		return !deploymentutil.EqualIgnoreHash(&set.Spec.Template, &obj.Spec.Template), nil
 	case *appsv1.StatefulSet:
 		if obj.Status.ObservedGeneration < obj.Generation {
 			// UpdateRevision is stale, and would make the new pod seem outdated.
@@ -307,12 +307,6 @@ func (r reader) isOutdated(ctx context.Context, w workloadFacts, pod *v1.Pod) (b
 	default:
 		return false, nil
 	}
-}
-
-func withoutHash(template v1.PodTemplateSpec) *v1.PodTemplateSpec {
-	clone := template.DeepCopy()
-	delete(clone.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
-	return clone
 }
 
 // preload spares the reader the requests for servers. It returns the servers in the API or in any application.

@@ -122,7 +122,7 @@ func (p *prediction) add(obj runtime.Object) {
 
 // addServer records an object if it is a server to which the rule applies. obj may be nil.
 func (p *prediction) addServer(obj runtime.Object, release types.NamespacedName) {
-	if s := serverOf(obj); s.replicas > 0 && !declaresSharing(obj) {
+	if s := serverOf(obj); s.replicas > 0 && !DeclaresSharing(obj) {
 		p.servers = append(p.servers, predictedServer{server: s, release: release, allPrograms: s.programs()})
 	}
 }

@@ -92,8 +92,8 @@ func (s server) written() (data []poddata.Location) {
 	return data
 }
 
-// declaresSharing reports whether a workload or its pod template declares sharing. obj may be nil.
-func declaresSharing(obj runtime.Object) bool {
+// DeclaresSharing reports whether a workload or its pod template declares sharing. obj may be nil.
+func DeclaresSharing(obj runtime.Object) bool {
 	if template, _ := workload.Template(obj); template != nil && poddata.DeclaresSharing(template.Annotations) {
 		return true
 	}
