@@ -71,8 +71,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	return errors.Join(errLogs, errEvictions, errCPUs, errTLS)
 }
 
-// EvictionPolicy returns the eviction thresholds of k. Each line of the error starts with a field's
-// name.
+// EvictionPolicy returns the eviction thresholds of k. The error joins values of fielderror.Error.
 func EvictionPolicy(k *v1beta1.KubeletConfiguration) (eviction.Policy, error) {
 	return eviction.Parse(eviction.Settings{
 		Hard: k.EvictionHard, Soft: k.EvictionSoft, SoftGracePeriod: k.EvictionSoftGracePeriod, MinimumReclaim: k.EvictionMinimumReclaim,

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // bundledHandler is the runtime handler of the bundled runc.
@@ -107,15 +109,15 @@ func CheckHandlers(field string, handlers []Handler) error {
 		place := fmt.Sprintf("%s[%d]", field, i)
 		if err := h.check(); err != nil {
 			for problem := range strings.SplitSeq(err.Error(), "\n") {
-				errs = append(errs, fmt.Errorf("%s: %s", place, problem))
+				errs = append(errs, fielderror.Errorf(place, "%s", problem))
 			}
 		}
 		if seen[h.Name] {
-			errs = append(errs, fmt.Errorf("%s: name: %q is duplicated", place, h.Name))
+			errs = append(errs, fielderror.Errorf(place, "name: %q is duplicated", h.Name))
 		}
 		seen[h.Name] = true
 		if h.Default && defaultName != "" {
-			errs = append(errs, fmt.Errorf("%s: default: %q is the default already", place, defaultName))
+			errs = append(errs, fielderror.Errorf(place, "default: %q is the default already", defaultName))
 		} else if h.Default {
 			defaultName = h.Name
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // logLinks is where log shippers expect container logs, regardless of podLogsDir.
@@ -31,7 +32,7 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 	loaded, errLoad := kubeletconfig.Load(sources)
 	errs := []error{errLoad}
 	if _, err := kubelet.EvictionPolicy(&loaded.Kubelet); err != nil {
-		errs = append(errs, loaded.Locate(err))
+		errs = append(errs, fielderror.Locate(err, loaded.Place))
 	}
 	absolute := func(path string) string {
 		if path == "" {

@@ -70,17 +70,6 @@ func (l *Loaded) Place(field string) string {
 	return ""
 }
 
-// Locate prefixes each line of err, which must start with a field's name, with the field's place.
-func (l *Loaded) Locate(err error) error {
-	var errs []error
-	for line := range strings.SplitSeq(err.Error(), "\n") {
-		field, _, _ := strings.Cut(line, " ")
-		place := l.Place(strings.TrimSuffix(field, ":"))
-		errs = append(errs, errors.New(prefix(place)+line))
-	}
-	return errors.Join(errs...)
-}
-
 // Load reads a configuration, applies upstream's defaults and validates it. The error lists every
 // problem, one per line. So that the caller can find further problems, the result is never nil: it
 // lacks the values that could not be read.

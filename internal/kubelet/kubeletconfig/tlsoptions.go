@@ -3,13 +3,14 @@ package kubeletconfig
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // TLSSettings contains the KubeletConfiguration fields that select the TLS versions, cipher suites and
@@ -33,14 +34,14 @@ var versions = map[string]uint16{
 }
 
 // ParseTLS returns a tls.Config with only these settings. The error lists every problem, each
-// starting with the field's name. notes warns about settings that are valid but discouraged.
+// as a [fielderror.Error]. notes warns about settings that are valid but discouraged.
 func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 	c = &tls.Config{MinVersion: tls.VersionTLS12}
 	var errs []error
 	if s.MinVersion != "" {
 		version, known := versions[s.MinVersion]
 		if !known {
-			errs = append(errs, fmt.Errorf("tlsMinVersion %q is unknown: use one of %s", s.MinVersion, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")))
+			errs = append(errs, fielderror.Clausef("tlsMinVersion", "%q is unknown: use one of %s", s.MinVersion, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")))
 		}
 		c.MinVersion = version
 		if known && version < tls.VersionTLS12 {
@@ -56,7 +57,7 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 		case !known && isTLS13(name):
 			tls13 = append(tls13, name)
 		case !known:
-			errs = append(errs, fmt.Errorf("tlsCipherSuites: %q is unknown: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(suites)), ", ")))
+			errs = append(errs, fielderror.Errorf("tlsCipherSuites", "%q is unknown: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(suites)), ", ")))
 		default:
 			c.CipherSuites = append(c.CipherSuites, id)
 		}
@@ -117,9 +118,9 @@ func curves(numbers []int32) (ids []tls.CurveID, err error) {
 		known := n > 0 && n <= math.MaxUint16 && !strings.HasPrefix(tls.CurveID(n).String(), "CurveID(")
 		switch {
 		case !known:
-			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is unknown: use curve IDs from Go's crypto/tls, such as 29 (X25519), 23 (P-256) or 4588 (X25519MLKEM768)", n))
+			errs = append(errs, fielderror.Errorf("tlsCurvePreferences", "%d is unknown: use curve IDs from Go's crypto/tls, such as 29 (X25519), 23 (P-256) or 4588 (X25519MLKEM768)", n))
 		case slices.Contains(numbers[:i], n):
-			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is listed twice", n))
+			errs = append(errs, fielderror.Errorf("tlsCurvePreferences", "%d is listed twice", n))
 		default:
 			ids = append(ids, tls.CurveID(n))
 		}

@@ -2,6 +2,7 @@ package kubeletconfig
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"net/netip"
@@ -19,23 +20,25 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
-
-// A FieldError is one problem with a configuration field.
-type FieldError struct {
-	Field   string // `authentication.x509.clientCAFile`
-	Message string // the problem and its remedy; follows the field's name
-}
 
 // Validate returns the values that the upstream kubelet would reject, and those that are
 // meaningless. k must have its defaults applied. Eviction settings are validated where they are
 // parsed.
-func Validate(k *v1beta1.KubeletConfiguration) []FieldError {
-	var all []FieldError
+func Validate(k *v1beta1.KubeletConfiguration) error {
+	var errs []error
 	validate(k, func(field, format string, args ...any) {
-		all = append(all, FieldError{field, fmt.Sprintf(format, args...)})
+		errs = append(errs, fielderror.Errorf(field, format, args...))
 	})
-	return all
+	return errors.Join(errs...)
+}
+
+// all reports each [fielderror.Error] that err joins.
+func (report reportFunc) all(err error) {
+	for _, e := range fielderror.Split(err) {
+		report(e.Field, "%v", e.Err)
+	}
 }
 
 // validate is Validate with a callback.
@@ -214,12 +217,8 @@ func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if (k.TLSCertFile == "") != (k.TLSPrivateKeyFile == "") {
 		report("tlsCertFile", "must be set together with tlsPrivateKeyFile")
 	}
-	if _, _, err := ParseTLS(TLSSettingsOf(k)); err != nil {
-		for line := range strings.Lines(err.Error()) {
-			field, msg, _ := strings.Cut(strings.TrimSpace(line), " ")
-			report(strings.TrimSuffix(field, ":"), "%s", msg)
-		}
-	}
+	_, _, err := ParseTLS(TLSSettingsOf(k))
+	report.all(err)
 }
 
 func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
@@ -238,10 +237,7 @@ func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
 		}
 	}
 	policy := pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist}
-	if err := policy.Check(); err != nil {
-		field, msg, _ := strings.Cut(err.Error(), " ")
-		report(field, "%s", msg)
-	}
+	report.all(policy.Check())
 	if err := podadmit.CheckSysctls(k.AllowedUnsafeSysctls); err != nil {
 		report("allowedUnsafeSysctls", "%v", err)
 	}

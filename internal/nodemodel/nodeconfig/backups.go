@@ -14,6 +14,8 @@ import (
 	"github.com/robfig/cron/v3"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // Backups configures the scheduled backups to a restic repository.
@@ -115,43 +117,43 @@ func (c Config) checkBackups() error {
 	if !b.IsSet() {
 		// Only warnIfNone has an effect without a repository.
 		if !reflect.DeepEqual(b, Backups{WarnIfNone: b.WarnIfNone}) {
-			return errors.New("backups.repository is missing, and the other settings of backups have no effect without it")
+			return fielderror.Clausef("backups.repository", "is missing, and the other settings of backups have no effect without it")
 		}
 		return nil
 	}
 
 	var errs []error
 	if err := CheckRepository(b.Repository); err != nil {
-		errs = append(errs, fmt.Errorf("backups.repository: %w", err))
+		errs = append(errs, fielderror.Errorf("backups.repository", "%w", err))
 	}
 	for _, dir := range []string{c.RootDir, c.ManifestDir} {
 		below, err := filepath.Rel(dir, b.Dir())
 		if err == nil && filepath.IsLocal(below) {
-			errs = append(errs, fmt.Errorf("backups.repository: %q is inside %s: choose a directory on another disk", b.Dir(), dir))
+			errs = append(errs, fielderror.Errorf("backups.repository", "%q is inside %s: choose a directory on another disk", b.Dir(), dir))
 			break
 		}
 	}
 	if !filepath.IsAbs(b.PasswordFile) {
-		errs = append(errs, errors.New("backups.passwordFile: want the absolute path of a file with the repository's password"))
+		errs = append(errs, fielderror.Errorf("backups.passwordFile", "want the absolute path of a file with the repository's password"))
 	}
 	if b.EnvironmentFile != "" && !filepath.IsAbs(b.EnvironmentFile) {
-		errs = append(errs, errors.New("backups.environmentFile: want the absolute path of a file with the storage's credentials"))
+		errs = append(errs, fielderror.Errorf("backups.environmentFile", "want the absolute path of a file with the storage's credentials"))
 	}
 	if schedule, err := b.Times(); err != nil {
-		errs = append(errs, fmt.Errorf(`backups.schedule: %q: %w (want a schedule such as "@hourly", "@every 15m" or "30 2 * * *")`, b.Schedule, err))
+		errs = append(errs, fielderror.Errorf("backups.schedule", `%q: %w (want a schedule such as "@hourly", "@every 15m" or "30 2 * * *")`, b.Schedule, err))
 	} else if schedule.Next(time.Now()).IsZero() {
-		errs = append(errs, fmt.Errorf("backups.schedule: %q names no day that exists", b.Schedule))
+		errs = append(errs, fielderror.Errorf("backups.schedule", "%q names no day that exists", b.Schedule))
 	}
 	if limit := b.BytesPerSecond(); limit != 0 && limit < 1<<10 {
-		errs = append(errs, fmt.Errorf("backups.uploadLimit: %s: want bytes a second, at least 1Ki, or 0 for no limit", b.UploadLimit))
+		errs = append(errs, fielderror.Errorf("backups.uploadLimit", "%s: want bytes a second, at least 1Ki, or 0 for no limit", b.UploadLimit))
 	}
 	for i, path := range b.HostPaths {
 		isCanonical := filepath.IsAbs(path) && path == filepath.Clean(path)
 		switch {
 		case !isCanonical || path == "/":
-			errs = append(errs, fmt.Errorf("backups.hostPaths[%d]: %q: want an absolute path below /, without a slash at its end", i, path))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("backups.hostPaths[%d]", i), "%q: want an absolute path below /, without a slash at its end", path))
 		case slices.Contains(b.HostPaths[:i], path):
-			errs = append(errs, fmt.Errorf("backups.hostPaths[%d]: %q is listed twice", i, path))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("backups.hostPaths[%d]", i), "%q is listed twice", path))
 		}
 	}
 	errs = append(errs, b.checkRetention())
@@ -162,11 +164,11 @@ func (b Backups) checkRetention() error {
 	last, hourly, daily, weekly, monthly := b.Retention.Counts()
 	switch {
 	case b.AppendOnly && b.Retention != Retention{}:
-		return errors.New("backups.retention has no effect with backups.appendOnly")
+		return fielderror.Clausef("backups.retention", "has no effect with backups.appendOnly")
 	case last < 1:
-		return fmt.Errorf("backups.retention.last: %d: want at least 1", last)
+		return fielderror.Errorf("backups.retention.last", "%d: want at least 1", last)
 	case min(hourly, daily, weekly, monthly) < 0:
-		return errors.New("backups.retention: a count is negative")
+		return fielderror.Errorf("backups.retention", "a count is negative")
 	default:
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/diskconfig"
@@ -264,15 +265,15 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	c.ManifestURL, err = c.ManifestURL.Absolute()
 	if err != nil {
-		return c, fmt.Errorf("manifestURL: %w", err)
+		return c, fielderror.Errorf("manifestURL", "%w", err)
 	}
 	c.ManifestRepository, err = c.ManifestRepository.Absolute()
 	if err != nil {
-		return c, fmt.Errorf("manifestRepository: %w", err)
+		return c, fielderror.Errorf("manifestRepository", "%w", err)
 	}
 	c.Images, err = c.Images.Absolute()
 	if err != nil {
-		return c, fmt.Errorf("images: %w", err)
+		return c, fielderror.Errorf("images", "%w", err)
 	}
 	if err := c.resolveProviderPaths(); err != nil {
 		return c, err
@@ -307,28 +308,28 @@ func (c Config) withDefaults() (Config, error) {
 func (c Config) validate() error {
 	var errs []error
 	if filepath.Dir(c.RootDir) == "/" {
-		errs = append(errs, fmt.Errorf("rootDir %q: want a dedicated directory at least two levels deep, such as %s", c.RootDir, instance.DefaultRoot))
+		errs = append(errs, fielderror.Clausef("rootDir", "%q: want a dedicated directory at least two levels deep, such as %s", c.RootDir, instance.DefaultRoot))
 	}
 	errs = append(errs, c.checkRootDir())
 	for _, problem := range validation.IsDNS1123Subdomain(c.NodeName) {
-		errs = append(errs, fmt.Errorf("nodeName %q: %s (set one with --node-name)", c.NodeName, problem))
+		errs = append(errs, fielderror.Clausef("nodeName", "%q: %s (set one with --node-name)", c.NodeName, problem))
 	}
 	for name, port := range map[string]int{"apiPort": *c.APIPort, "kubeletPort": *c.KubeletPort} {
 		if port < 0 || port > 65535 {
-			errs = append(errs, fmt.Errorf("%s: %d is not a valid port: want 0 (any free port) to 65535", name, port))
+			errs = append(errs, fielderror.Errorf(name, "%d is not a valid port: want 0 (any free port) to 65535", port))
 		}
 	}
 	if *c.APIPort != 0 && *c.APIPort == *c.KubeletPort {
-		errs = append(errs, fmt.Errorf("apiPort and kubeletPort are both %d", *c.APIPort))
+		errs = append(errs, fielderror.Clausef("apiPort", "and kubeletPort are both %d", *c.APIPort))
 	}
 	if e := c.ContainerRuntimeEndpoint; e != "" && !strings.HasPrefix(e, "unix://") {
-		errs = append(errs, fmt.Errorf("containerRuntimeEndpoint %q: want a unix socket, such as unix:///run/containerd/containerd.sock", e))
+		errs = append(errs, fielderror.Clausef("containerRuntimeEndpoint", "%q: want a unix socket, such as unix:///run/containerd/containerd.sock", e))
 	}
 	if t := c.PLEGThreshold; t != nil && t.Duration < minPLEGThreshold {
-		errs = append(errs, fmt.Errorf("plegThreshold: %v is too short: at least %v", t.Duration, minPLEGThreshold))
+		errs = append(errs, fielderror.Errorf("plegThreshold", "%v is too short: at least %v", t.Duration, minPLEGThreshold))
 	}
 	if t := c.HostShutdownTimeout(); t < minShutdownTimeout || t > maxShutdownTimeout {
-		errs = append(errs, fmt.Errorf("shutdownTimeout: %v is out of range: want %v to %v", t, minShutdownTimeout, maxShutdownTimeout))
+		errs = append(errs, fielderror.Errorf("shutdownTimeout", "%v is out of range: want %v to %v", t, minShutdownTimeout, maxShutdownTimeout))
 	}
 	if _, err := c.ServiceRanges(); err != nil {
 		errs = append(errs, err)

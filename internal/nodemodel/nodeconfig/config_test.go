@@ -9,6 +9,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
 
@@ -87,6 +88,11 @@ func TestValidateNamesEveryProblem(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = cfg.validate()
+	for _, e := range fielderror.Split(err) {
+		if e.Field == "" {
+			t.Errorf("%v: the error has no field, and so gets no line", e)
+		}
+	}
 	for _, want := range []string{`rootDir "/srv"`, `nodeName "Edge 1"`, "apiPort: 70000", "kubeletPort: -1", "plegThreshold: 1s is too short: at least 10s", "shutdownTimeout: 0s is out of range: want 10s to 30m0s", "want a unix socket", `runtimeHandlers[0]: binary: "crun" is not a clean absolute path`, "runtimeHandlers: applies only to the private containerd", "podsPerShim: 0 is too small", "podsPerShim: applies only"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)

@@ -2,7 +2,6 @@ package nodeconfig
 
 import (
 	"fmt"
-	"strings"
 
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -118,16 +117,4 @@ func smallestDisk(paths ...string) (size int64) {
 		}
 	}
 	return size
-}
-
-func (e *EvictionSettings) validate() []error {
-	_, err := e.policy()
-	if err == nil {
-		return nil
-	}
-	var errs []error
-	for line := range strings.Lines(err.Error()) {
-		errs = append(errs, fmt.Errorf("kubelet.%s", strings.TrimSuffix(line, "\n")))
-	}
-	return errs
 }

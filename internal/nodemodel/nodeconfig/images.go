@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // checkImages validates the images section.
@@ -25,7 +26,7 @@ func (c Config) checkImages() error {
 	}
 	for field, set := range isSet {
 		if set {
-			errs = append(errs, fmt.Errorf("images.%s: applies only to the private containerd; configure the runtime at %s directly", field, c.ContainerRuntimeEndpoint))
+			errs = append(errs, fielderror.Errorf("images."+field, "applies only to the private containerd; configure the runtime at %s directly", c.ContainerRuntimeEndpoint))
 		}
 	}
 	return errors.Join(errs...)
@@ -57,9 +58,9 @@ func (c Config) checkProviderPaths() error {
 	hasBinDir := c.ImageCredentialProviderBinDir != ""
 	switch {
 	case hasBinDir && !hasConfig:
-		return fmt.Errorf("%s: required when %s is set", providerConfigKey, providerBinDirKey)
+		return fielderror.Errorf(providerConfigKey, "required when %s is set", providerBinDirKey)
 	case hasConfig && !hasBinDir:
-		return fmt.Errorf("%s: required when %s is set", providerBinDirKey, providerConfigKey)
+		return fielderror.Errorf(providerBinDirKey, "required when %s is set", providerConfigKey)
 	default:
 		return nil
 	}
@@ -73,7 +74,7 @@ func (c Config) CredentialProviders() (*credentialprovider.ProviderConfig, error
 	}
 	providers, err := credentialprovider.LoadConfig(c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", providerConfigKey, err)
+		return nil, fielderror.Errorf(providerConfigKey, "%w", err)
 	}
 	return providers, nil
 }

@@ -2,13 +2,14 @@ package nodeconfig
 
 import (
 	"encoding/json"
-	"fmt"
+	"errors"
 	"net/netip"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	settings "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // KubeletSettings are the fields of upstream's KubeletConfiguration (kubelet.config.k8s.io/v1beta1)
@@ -162,12 +163,13 @@ func (k *KubeletSettings) validate() []error {
 	}
 	var errs []error
 	if k.PodPidsLimit != nil && *k.PodPidsLimit < -1 {
-		errs = append(errs, fmt.Errorf("kubelet.podPidsLimit: %d is invalid: want a positive number, or -1 for no limit", *k.PodPidsLimit))
+		errs = append(errs, fielderror.Errorf("kubelet.podPidsLimit", "%d is invalid: want a positive number, or -1 for no limit", *k.PodPidsLimit))
 	}
-	for _, fieldErr := range settings.Validate(full) {
-		errs = append(errs, fmt.Errorf("kubelet.%s: %s", fieldErr.Field, fieldErr.Message))
+	_, errEvictions := k.policy()
+	if err := errors.Join(settings.Validate(full), errEvictions); err != nil {
+		errs = append(errs, fielderror.Within("kubelet", err))
 	}
-	return append(errs, k.EvictionSettings.validate()...)
+	return errs
 }
 
 // CheckMaxPods rejects a MaxPods for which a pod subnet has too few addresses.
@@ -177,7 +179,7 @@ func (k *KubeletSettings) CheckMaxPods(subnet netip.Prefix) error {
 	size := 1 << min(hostBits, 30)
 	free := size - reserved
 	if int(k.MaxPods) > free {
-		return fmt.Errorf("kubelet.maxPods is %d, but the pod subnet %s has addresses for %d pods: set a larger podCIDR", k.MaxPods, subnet, free)
+		return fielderror.Clausef("kubelet.maxPods", "is %d, but the pod subnet %s has addresses for %d pods: set a larger podCIDR", k.MaxPods, subnet, free)
 	}
 	return nil
 }
@@ -191,7 +193,7 @@ func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error
 		err = json.Unmarshal(encoded, full)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("kubelet: %w", err)
+		return nil, fielderror.Errorf("kubelet", "%w", err)
 	}
 
 	// Unlike upstream, pulls run side by side: the only node cannot leave its other pods to another node

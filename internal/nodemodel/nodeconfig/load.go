@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -26,6 +27,16 @@ type configFile struct {
 // Reference implements [manifest.Documented].
 func (configFile) Reference() string { return "docs/reference/configuration.md" }
 
+// A FileError is the problems of a configuration file that cannot be decoded.
+type FileError struct {
+	Path string
+	Err  error
+}
+
+func (e *FileError) Error() string { return "configuration " + e.Path + ": " + e.Err.Error() }
+
+func (e *FileError) Unwrap() error { return e.Err }
+
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field
 // that is silently ignored. Its errors quote no value, since URLs and headers contain credentials.
 func Load(path string) (Config, error) {
@@ -35,7 +46,7 @@ func Load(path string) (Config, error) {
 	}
 	cfg, err := parse(data)
 	if err != nil {
-		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
+		return Config{}, &FileError{Path: path, Err: err}
 	}
 	return cfg, nil
 }
@@ -114,15 +125,11 @@ func describe(p manifest.Problem) error {
 	return fmt.Errorf("line %d: %s", p.Line, manifest.Problem{Field: p.Field, Message: p.Message, Hint: p.Hint})
 }
 
-// leadingField matches the field with which a validation error begins.
-var leadingField = regexp.MustCompile(`^[\w.\[\]-]*`)
-
-// LineOf returns the line of a configuration file that sets the field with which message begins, or else the
-// line of the field's section. It returns 0 if the file has neither.
-func LineOf(path, message string) int {
+// LineOf returns the line of a configuration file that sets a field, or else the line of
+// the field's section. It returns 0 if the file has neither.
+func LineOf(path, field string) int {
 	data, _ := os.ReadFile(path) // an unreadable file has no lines
 	positions, _ := manifest.ReadConfidentialSettings[configFile]("", data)
-	field := leadingField.FindString(message)
 	section := field[:strings.IndexAny(field+".", ".[")]
 	if section == "" || !positions.Has(section) {
 		return 0
@@ -130,16 +137,14 @@ func LineOf(path, message string) int {
 	return positions.Line(field)
 }
 
-// Locate adds the place in a configuration file to each line of an error of [Config.Complete].
+// Locate adds the place in a configuration file to each of the errors of [Config.Complete].
 func Locate(path string, err error) error {
-	var errs []error
-	for message := range strings.SplitSeq(err.Error(), "\n") {
-		if line := LineOf(path, message); line > 0 {
-			message = fmt.Sprintf("%s:%d: %s", path, line, message)
+	return fielderror.Locate(err, func(field string) string {
+		if line := LineOf(path, field); line > 0 {
+			return fmt.Sprintf("%s:%d", path, line)
 		}
-		errs = append(errs, errors.New(message))
-	}
-	return errors.Join(errs...)
+		return ""
+	})
 }
 
 // jsonFields returns the JSON names of a struct's fields.

@@ -1,7 +1,6 @@
 package nodeconfig
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -49,15 +49,15 @@ func (c Config) validateNetwork() []error {
 	n := c.Network
 	isSet := n.EnforcePolicies != nil || n.AllowedNetworks != nil || n.LoadBalancer != nil
 	if c.ContainerRuntimeEndpoint != "" && isSet {
-		errs = append(errs, errors.New("network cannot be used with containerRuntimeEndpoint: that runtime has its own pod network"))
+		errs = append(errs, fielderror.Clausef("network", "cannot be used with containerRuntimeEndpoint: that runtime has its own pod network"))
 	}
 	for i, text := range n.AllowedNetworks {
 		p, err := netip.ParsePrefix(text)
 		switch {
 		case err != nil || p.Addr().Is4In6():
-			errs = append(errs, fmt.Errorf("network.allowedNetworks[%d] %q: want a network such as 192.168.1.0/24, or 192.168.1.7/32 for one host", i, text))
+			errs = append(errs, fielderror.Clausef(fmt.Sprintf("network.allowedNetworks[%d]", i), "%q: want a network such as 192.168.1.0/24, or 192.168.1.7/32 for one host", text))
 		case p != p.Masked():
-			errs = append(errs, fmt.Errorf("network.allowedNetworks[%d] %q: host bits are set: write %s", i, text, p.Masked()))
+			errs = append(errs, fielderror.Clausef(fmt.Sprintf("network.allowedNetworks[%d]", i), "%q: host bits are set: write %s", text, p.Masked()))
 		}
 	}
 	return errs
@@ -70,7 +70,7 @@ func (c Config) validateExternalAccess() []error {
 		ip, err := netip.ParseAddr(text)
 		isUnsupported := ip.Zone() != "" || ip.IsMulticast()
 		if err != nil || isUnsupported {
-			errs = append(errs, fmt.Errorf("bindAddress %q: want an IP address of this host, 0.0.0.0 for all IPv4 addresses, or :: for all", text))
+			errs = append(errs, fielderror.Clausef("bindAddress", "%q: want an IP address of this host, 0.0.0.0 for all IPv4 addresses, or :: for all", text))
 		}
 	}
 	for _, name := range c.APINames {
@@ -80,7 +80,7 @@ func (c Config) validateExternalAccess() []error {
 		isHostName := len(validation.IsDNS1123Subdomain(name)) == 0
 		isWildcard := len(validation.IsWildcardDNS1123Subdomain(name)) == 0
 		if !isHostName && !isWildcard {
-			errs = append(errs, fmt.Errorf("apiNames %q: want a host name in lower case, such as edge.example.com or *.example.com, or an IP address", name))
+			errs = append(errs, fielderror.Clausef("apiNames", "%q: want a host name in lower case, such as edge.example.com or *.example.com, or an IP address", name))
 		}
 	}
 	return errs
@@ -153,12 +153,12 @@ func (c Config) PodSubnets() (CIDRs, error) {
 		return CIDRs{}, nil
 	}
 	if c.ContainerRuntimeEndpoint != "" {
-		return CIDRs{}, errors.New("podCIDR cannot be used with containerRuntimeEndpoint: that runtime's network configuration assigns pod addresses")
+		return CIDRs{}, fielderror.Clausef("podCIDR", "cannot be used with containerRuntimeEndpoint: that runtime's network configuration assigns pod addresses")
 	}
 
 	pods, err := parseCIDRs(c.PodCIDR, "10.77.0.0/24", podnet.CheckSubnet)
 	if err != nil {
-		return CIDRs{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)
+		return CIDRs{}, fielderror.Clausef("podCIDR", "%q: %w", c.PodCIDR, err)
 	}
 
 	services, _ := c.ServiceRanges() // validate reports an error
@@ -166,7 +166,7 @@ func (c Config) PodSubnets() (CIDRs, error) {
 		services.IPv4 = netip.MustParsePrefix(wellknown.DefaultServiceCIDR)
 	}
 	if pods.IPv4.Overlaps(services.IPv4) || pods.IPv6.Overlaps(services.IPv6) {
-		return CIDRs{}, fmt.Errorf("podCIDR %q: it overlaps %s, the Service range", c.PodCIDR, services)
+		return CIDRs{}, fielderror.Clausef("podCIDR", "%q: it overlaps %s, the Service range", c.PodCIDR, services)
 	}
 	return pods, nil
 }

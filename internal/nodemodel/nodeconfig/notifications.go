@@ -11,6 +11,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -69,16 +70,16 @@ func (n Notifications) validate() error {
 		u, err := url.Parse(text)
 		switch {
 		case err != nil || !strings.Contains(text, "://"):
-			errs = append(errs, fmt.Errorf("notifications.urls[%d]: want a URL such as ntfy://ntfy.sh/TOPIC, with special characters percent-encoded", i))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("notifications.urls[%d]", i), "want a URL such as ntfy://ntfy.sh/TOPIC, with special characters percent-encoded"))
 		case u.Scheme == "http" || u.Scheme == "https":
-			errs = append(errs, fmt.Errorf("notifications.urls[%d]: the scheme must name a service: for a webhook, write generic+%s://", i, u.Scheme))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("notifications.urls[%d]", i), "the scheme must name a service: for a webhook, write generic+%s://", u.Scheme))
 		case slices.Contains(n.URLs[:i], text):
-			errs = append(errs, fmt.Errorf("notifications.urls[%d]: the URL is listed twice", i))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("notifications.urls[%d]", i), "the URL is listed twice"))
 		}
 	}
 	errs = append(errs, n.validateHeartbeat()...)
 	if n.ErrorsOnly && len(n.URLs) == 0 {
-		errs = append(errs, errors.New("notifications.errorsOnly has no effect without notifications.urls"))
+		errs = append(errs, fielderror.Clausef("notifications.errorsOnly", "has no effect without notifications.urls"))
 	}
 	return errors.Join(errs...)
 }
@@ -87,21 +88,21 @@ func (n Notifications) validateHeartbeat() []error {
 	if n.HeartbeatURL == "" {
 		hasOtherSettings := n.HeartbeatInterval != nil || n.HeartbeatState || n.HeartbeatFailures != ""
 		if hasOtherSettings {
-			return []error{errors.New("notifications: the other settings of the heartbeat have no effect without heartbeatURL")}
+			return []error{fielderror.Errorf("notifications", "the other settings of the heartbeat have no effect without heartbeatURL")}
 		}
 		return nil
 	}
 	var errs []error
 	if !isHeartbeatURL(n.HeartbeatURL) {
-		errs = append(errs, errors.New("notifications.heartbeatURL: want an http:// or https:// URL"))
+		errs = append(errs, fielderror.Errorf("notifications.heartbeatURL", "want an http:// or https:// URL"))
 	}
 	if interval := n.HeartbeatIntervalOrDefault(); interval < minHeartbeatInterval {
-		errs = append(errs, fmt.Errorf("notifications.heartbeatInterval: %v is too short: at least %v", interval, minHeartbeatInterval))
+		errs = append(errs, fielderror.Errorf("notifications.heartbeatInterval", "%v is too short: at least %v", interval, minHeartbeatInterval))
 	}
 	switch n.HeartbeatFailures {
 	case "", Healthchecks, UptimeKuma:
 	default:
-		errs = append(errs, fmt.Errorf("notifications.heartbeatFailures %q: want %s or %s", n.HeartbeatFailures, Healthchecks, UptimeKuma))
+		errs = append(errs, fielderror.Clausef("notifications.heartbeatFailures", "%q: want %s or %s", n.HeartbeatFailures, Healthchecks, UptimeKuma))
 	}
 	return errs
 }
@@ -120,16 +121,16 @@ func (c Config) checkSilences() []error {
 	var errs []error
 	for i, s := range c.Silences {
 		if !s.Code.IsKnown() {
-			errs = append(errs, fmt.Errorf(`silences[%d].code %q: want a code that "holdfast status" shows, such as %s`, i, s.Code, health.ServiceWithoutEndpoints))
+			errs = append(errs, fielderror.Clausef(fmt.Sprintf("silences[%d].code", i), `%q: want a code that "holdfast status" shows, such as %s`, s.Code, health.ServiceWithoutEndpoints))
 		}
 		kind := s.Object.Kind
 		lacksCapital := kind != "" && !unicode.IsUpper(rune(kind[0]))
 		if strings.Contains(kind, "/") || lacksCapital {
-			errs = append(errs, fmt.Errorf(`silences[%d].object %q: write it as "holdfast status" does, such as "Service default/web"`, i, s.Object))
+			errs = append(errs, fielderror.Clausef(fmt.Sprintf("silences[%d].object", i), `%q: write it as "holdfast status" does, such as "Service default/web"`, s.Object))
 		}
 		if lacksNamespace(s.Object) {
 			example := health.Object{Kind: kind, Namespace: metav1.NamespaceDefault, Name: s.Object.Name}
-			errs = append(errs, fmt.Errorf("silences[%d].object %q: want a namespace, as in %q", i, s.Object, example))
+			errs = append(errs, fielderror.Clausef(fmt.Sprintf("silences[%d].object", i), "%q: want a namespace, as in %q", s.Object, example))
 		}
 	}
 	return errs

@@ -1,11 +1,11 @@
 package nodeconfig
 
 import (
-	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -29,7 +29,7 @@ func (c Config) checkRootDir() error {
 	for _, path := range []string{c.RootDir, instance.RealPath(c.RootDir)} {
 		if i := strings.IndexFunc(path, isForbidden); i >= 0 {
 			r, _ := utf8.DecodeRuneInString(path[i:])
-			return fmt.Errorf("rootDir %q: containers cannot be mounted from a path that contains %q: choose another with --root-dir", path, r)
+			return fielderror.Clausef("rootDir", "%q: containers cannot be mounted from a path that contains %q: choose another with --root-dir", path, r)
 		}
 	}
 	return nil

@@ -2,9 +2,9 @@ package nodeconfig
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
@@ -30,16 +30,16 @@ func HostPaths(in *instance.Instance) hostpaths.Config {
 func (c Config) checkRuntime() error {
 	errs := []error{runtimehost.CheckHandlers("runtimeHandlers", c.RuntimeHandlers)}
 	if c.PodsPerShim != nil && *c.PodsPerShim < 1 {
-		errs = append(errs, fmt.Errorf("podsPerShim: %d is too small: want 1, for no sharing, or more", *c.PodsPerShim))
+		errs = append(errs, fielderror.Errorf("podsPerShim", "%d is too small: want 1, for no sharing, or more", *c.PodsPerShim))
 	}
 	if c.ContainerRuntimeEndpoint == "" {
 		if c.Kubelet.CgroupDriver == "systemd" {
-			errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported by the private containerd: remove the field, or set containerRuntimeEndpoint`))
+			errs = append(errs, fielderror.Errorf("kubelet.cgroupDriver", `"systemd" is not supported by the private containerd: remove the field, or set containerRuntimeEndpoint`))
 		}
 		return errors.Join(errs...)
 	}
 	errOnlyPrivate := func(field string) error {
-		return fmt.Errorf("%s: applies only to the private containerd; configure the runtime at %s directly", field, c.ContainerRuntimeEndpoint)
+		return fielderror.Errorf(field, "applies only to the private containerd; configure the runtime at %s directly", c.ContainerRuntimeEndpoint)
 	}
 	if len(c.RuntimeHandlers) > 0 {
 		errs = append(errs, errOnlyPrivate("runtimeHandlers"))

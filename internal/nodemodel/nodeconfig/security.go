@@ -3,7 +3,6 @@ package nodeconfig
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
 )
 
@@ -127,7 +127,7 @@ func (c *Config) completeSecurity() error {
 		}
 		absolute, err := filepath.Abs(*path)
 		if err != nil {
-			return fmt.Errorf("security: %w", err)
+			return fielderror.Errorf("security", "%w", err)
 		}
 		*path = absolute
 	}
@@ -167,10 +167,10 @@ func (c Config) checkSecurity() error {
 	s := c.Security
 	errs := []error{s.Audit.check(), c.checkKeyFile(), c.checkAgeKeyFile(), checkCipherSuites(s), checkIssuer(c.ServiceAccountIssuer)}
 	if s.Profile != "" && s.Profile != Hardened {
-		errs = append(errs, fmt.Errorf("security.profile %q is unknown: the only profile is %s", s.Profile, Hardened))
+		errs = append(errs, fielderror.Clausef("security.profile", "%q is unknown: the only profile is %s", s.Profile, Hardened))
 	}
 	if s.PodSecurity != "" && !slices.Contains(podSecurityLevels, s.PodSecurity) {
-		errs = append(errs, fmt.Errorf("security.podSecurity %q is unknown: use one of %s", s.PodSecurity, strings.Join(podSecurityLevels, ", ")))
+		errs = append(errs, fielderror.Clausef("security.podSecurity", "%q is unknown: use one of %s", s.PodSecurity, strings.Join(podSecurityLevels, ", ")))
 	}
 	return errors.Join(errs...)
 }
@@ -180,12 +180,12 @@ func (c Config) checkSecurity() error {
 func (c Config) checkKeyFile() error {
 	file := c.Security.EncryptionKeyFile
 	if file == redactedPath { // The node would create this file.
-		return fmt.Errorf("security.encryptionKeyFile: %s; %s", redactedMessage, redactedHint)
+		return fielderror.Errorf("security.encryptionKeyFile", "%s; %s", redactedMessage, redactedHint)
 	}
 	within := func(dir string) bool { return strings.HasPrefix(file, dir+string(filepath.Separator)) }
 	isBelowRoot := within(c.RootDir) && filepath.Dir(file) != c.RootDir
 	if within(c.ManifestDir) || isBelowRoot {
-		return fmt.Errorf("security.encryptionKeyFile %s is in a directory that the node manages: put it on another medium, or directly in %s", file, c.RootDir)
+		return fielderror.Clausef("security.encryptionKeyFile", "%s is in a directory that the node manages: put it on another medium, or directly in %s", file, c.RootDir)
 	}
 	return nil
 }
@@ -198,9 +198,9 @@ func (c Config) checkAgeKeyFile() error {
 	case s.SOPSAgeKeyFile == "":
 		return nil
 	case !encrypts:
-		return errors.New("security.sopsAgeKeyFile requires security.encryptSecrets: true, or the node would store the decrypted Secrets as plaintext")
+		return fielderror.Clausef("security.sopsAgeKeyFile", "requires security.encryptSecrets: true, or the node would store the decrypted Secrets as plaintext")
 	case strings.HasPrefix(s.SOPSAgeKeyFile, c.ManifestDir+string(filepath.Separator)):
-		return fmt.Errorf("security.sopsAgeKeyFile %s is in the manifest directory, beside the files that it protects: move it, for example to /etc/holdfast", s.SOPSAgeKeyFile)
+		return fielderror.Clausef("security.sopsAgeKeyFile", "%s is in the manifest directory, beside the files that it protects: move it, for example to /etc/holdfast", s.SOPSAgeKeyFile)
 	default:
 		return nil
 	}
@@ -209,19 +209,19 @@ func (c Config) checkAgeKeyFile() error {
 func checkCipherSuites(s Security) error {
 	config, _, err := kubeletconfig.ParseTLS(s.TLS())
 	if err != nil {
-		return fmt.Errorf("security: %w", err)
+		return fielderror.Errorf("security", "%w", err)
 	}
 	// HTTP/2 requires this suite, and the node's own certificates are ECDSA.
 	required := hardenedCipherSuites[0]
 	if len(config.CipherSuites) > 0 && !slices.Contains(s.TLSCipherSuites, required) {
-		return fmt.Errorf("security.tlsCipherSuites: add %s, which HTTP/2 requires, or remove the list and set tlsMinVersion: VersionTLS13", required)
+		return fielderror.Errorf("security.tlsCipherSuites", "add %s, which HTTP/2 requires, or remove the list and set tlsMinVersion: VersionTLS13", required)
 	}
 	return nil
 }
 
 func checkIssuer(issuer string) error {
 	if issuer != "" && !isIssuerURL(issuer) {
-		return fmt.Errorf("serviceAccountIssuer %q: want an https URL without a query, such as https://oidc.example.com/node1", issuer)
+		return fielderror.Clausef("serviceAccountIssuer", "%q: want an https URL without a query, such as https://oidc.example.com/node1", issuer)
 	}
 	return nil
 }
@@ -238,14 +238,14 @@ func isIssuerURL(text string) bool {
 func (a Audit) check() error {
 	var errs []error
 	if a.MaxSize != nil && a.MaxSize.Value() < mebibyte {
-		errs = append(errs, fmt.Errorf("security.audit.maxSize: %s bytes is too small: want at least 1Mi", a.MaxSize))
+		errs = append(errs, fielderror.Errorf("security.audit.maxSize", "%s bytes is too small: want at least 1Mi", a.MaxSize))
 	}
 	if a.MaxBackups < 0 || a.MaxAgeDays < 0 {
-		errs = append(errs, errors.New("security.audit: maxBackups and maxAgeDays must not be negative"))
+		errs = append(errs, fielderror.Errorf("security.audit", "maxBackups and maxAgeDays must not be negative"))
 	}
 	if a.On() && a.PolicyFile != "" {
 		if _, err := auditlog.LoadPolicy(a.PolicyFile); err != nil {
-			errs = append(errs, fmt.Errorf("security.audit.policyFile: %w", err))
+			errs = append(errs, fielderror.Errorf("security.audit.policyFile", "%w", err))
 		}
 	}
 	return errors.Join(errs...)

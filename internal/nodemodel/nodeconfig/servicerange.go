@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -21,7 +22,7 @@ func (c Config) ServiceRanges() (CIDRs, error) {
 	}
 	ranges, err := parseCIDRs(c.ServiceCIDR, wellknown.DefaultServiceCIDR, podnet.CheckServiceRange)
 	if err != nil {
-		return CIDRs{}, fmt.Errorf("serviceCIDR %q: %w", c.ServiceCIDR, err)
+		return CIDRs{}, fielderror.Clausef("serviceCIDR", "%q: %w", c.ServiceCIDR, err)
 	}
 	return ranges, nil
 }

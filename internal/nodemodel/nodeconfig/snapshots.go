@@ -3,13 +3,13 @@ package nodeconfig
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -48,13 +48,13 @@ func (c Config) checkSnapshots() error {
 	var errs []error
 	s := c.Snapshots
 	if period := s.Period(); period != 0 && period < minSnapshotInterval {
-		errs = append(errs, fmt.Errorf("snapshots.interval: %v: want at least %v, or 0s for no snapshots", period, minSnapshotInterval))
+		errs = append(errs, fielderror.Errorf("snapshots.interval", "%v: want at least %v, or 0s for no snapshots", period, minSnapshotInterval))
 	}
 	if s.Count() < 1 {
-		errs = append(errs, fmt.Errorf("snapshots.retain: %d: want at least 1 (for no snapshots, set snapshots.interval to 0s)", s.Count()))
+		errs = append(errs, fielderror.Errorf("snapshots.retain", "%d: want at least 1 (for no snapshots, set snapshots.interval to 0s)", s.Count()))
 	}
 	if s.Dir != "" && !filepath.IsAbs(s.Dir) {
-		errs = append(errs, fmt.Errorf("snapshots.dir: %q: want an absolute path", s.Dir))
+		errs = append(errs, fielderror.Errorf("snapshots.dir", "%q: want an absolute path", s.Dir))
 	}
 	if s.Dir == "" {
 		return errors.Join(errs...)
@@ -67,7 +67,7 @@ func (c Config) checkSnapshots() error {
 	for _, dir := range reserved {
 		below, err := filepath.Rel(dir, s.Dir)
 		if err == nil && filepath.IsLocal(below) {
-			errs = append(errs, fmt.Errorf("snapshots.dir: %q is inside %s: choose a directory of its own", s.Dir, dir))
+			errs = append(errs, fielderror.Errorf("snapshots.dir", "%q is inside %s: choose a directory of its own", s.Dir, dir))
 		}
 	}
 	return errors.Join(errs...)

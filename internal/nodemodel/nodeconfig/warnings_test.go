@@ -44,8 +44,8 @@ func TestCredentialInPlaceOfPath(t *testing.T) {
 
 func TestCredentialInPlaceOfRequiredPath(t *testing.T) {
 	for field, settings := range map[string]string{
-		"backups.passwordFile":          "backups: {repository: /mnt/backups, passwordFile: %q}",
-		"manifestURL.certFile, keyFile": "manifestURL: {url: 'https://a.test/', certFile: /dev/null, keyFile: %q}",
+		"backups.passwordFile":             "backups: {repository: /mnt/backups, passwordFile: %q}",
+		"manifestURL.certFile and keyFile": "manifestURL: {url: 'https://a.test/', certFile: /dev/null, keyFile: %q}",
 	} {
 		for _, secret := range []string{testkit.Marker, "/" + testkit.Marker} {
 			cfg, err := completeSettings(t, fmt.Sprintf(settings, secret))

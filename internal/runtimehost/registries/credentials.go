@@ -15,6 +15,7 @@ import (
 
 	kubemanifest "github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
@@ -25,15 +26,15 @@ func (c Credential) check(at string) error {
 	host, _, _ := strings.Cut(c.Registry, "/")
 	switch {
 	case host == "":
-		errs = append(errs, fmt.Errorf("%s.registry: must not be empty", at))
+		errs = append(errs, fielderror.Errorf(at+".registry", "must not be empty"))
 	case strings.Contains(c.Registry, "://"):
-		errs = append(errs, fmt.Errorf("%s.registry: write it without a scheme or user name, such as registry.example or registry.example/team", at))
+		errs = append(errs, fielderror.Errorf(at+".registry", "write it without a scheme or user name, such as registry.example or registry.example/team"))
 	}
 	if c.Username == "" {
-		errs = append(errs, fmt.Errorf("%s.username: must not be empty", at))
+		errs = append(errs, fielderror.Errorf(at+".username", "must not be empty"))
 	}
 	if c.PasswordFile == "" {
-		errs = append(errs, fmt.Errorf("%s.passwordFile: required", at))
+		errs = append(errs, fielderror.Errorf(at+".passwordFile", "required"))
 	}
 	return errors.Join(errs...)
 }

@@ -20,6 +20,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // Config configures registry access. The zero value uses no mirrors or credentials, and the proxy
@@ -141,7 +142,7 @@ func (c Config) Check(field string) error {
 	for i, m := range c.Mirrors {
 		at := fmt.Sprintf("%s.mirrors[%d]", field, i)
 		if seen[m.Registry] && !strings.Contains(m.Registry, "@") {
-			errs = append(errs, fmt.Errorf("%s.registry: %q is duplicated", at, m.Registry))
+			errs = append(errs, fielderror.Errorf(at+".registry", "%q is duplicated", m.Registry))
 		}
 		seen[m.Registry] = true
 		errs = append(errs, m.check(at))
@@ -152,11 +153,11 @@ func (c Config) Check(field string) error {
 	}
 	for name, value := range map[string]string{"httpProxy": c.Proxy.HTTPProxy, "httpsProxy": c.Proxy.HTTPSProxy} {
 		if err := checkProxy(value); err != nil {
-			errs = append(errs, fmt.Errorf("%s.proxy.%s: %w", field, name, err))
+			errs = append(errs, fielderror.Errorf(field+".proxy."+name, "%w", err))
 		}
 	}
 	if n := c.MaxConcurrentDownloads; n < 0 {
-		errs = append(errs, fmt.Errorf("%s.maxConcurrentDownloads: %d is negative: write a number of connections, or 0 for no limit", field, n))
+		errs = append(errs, fielderror.Errorf(field+".maxConcurrentDownloads", "%d is negative: write a number of connections, or 0 for no limit", n))
 	}
 	return errors.Join(errs...)
 }
@@ -167,25 +168,25 @@ func (c Config) CheckFiles(field string) error {
 	for i, m := range c.Mirrors {
 		for j, e := range m.Endpoints {
 			for name, err := range e.fileProblems() {
-				errs = append(errs, fmt.Errorf("%s.mirrors[%d].endpoints[%d].%s: %w", field, i, j, name, err))
+				errs = append(errs, fielderror.Errorf(fmt.Sprintf("%s.mirrors[%d].endpoints[%d].%s", field, i, j, name), "%w", err))
 			}
 		}
 	}
 
 	for i, cred := range c.Credentials {
 		if _, err := cred.password(); err != nil {
-			errs = append(errs, fmt.Errorf("%s.credentials[%d].passwordFile: %w", field, i, err))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("%s.credentials[%d].passwordFile", field, i), "%w", err))
 		}
 	}
 
 	if c.DockerConfigFile != "" {
 		if _, _, err := readDockerConfig(c.DockerConfigFile); err != nil {
-			errs = append(errs, fmt.Errorf("%s.dockerConfigFile: %w", field, err))
+			errs = append(errs, fielderror.Errorf(field+".dockerConfigFile", "%w", err))
 		}
 	}
 
 	if _, err := c.Access(); err != nil {
-		errs = append(errs, fmt.Errorf("%s.registriesFile: %w", field, err))
+		errs = append(errs, fielderror.Errorf(field+".registriesFile", "%w", err))
 	}
 	return errors.Join(errs...)
 }
@@ -193,14 +194,14 @@ func (c Config) CheckFiles(field string) error {
 func (m Mirror) check(at string) error {
 	var errs []error
 	if err := checkRegistry(m.Registry); err != nil && m.Registry != "*" {
-		errs = append(errs, fmt.Errorf("%s.registry: %w", at, err))
+		errs = append(errs, fielderror.Errorf(at+".registry", "%w", err))
 	}
 	if len(m.Endpoints) == 0 {
-		errs = append(errs, fmt.Errorf("%s.endpoints: at least one is required", at))
+		errs = append(errs, fielderror.Errorf(at+".endpoints", "at least one is required"))
 	}
 	for i, e := range m.Endpoints {
 		for name, err := range e.problems() {
-			errs = append(errs, fmt.Errorf("%s.endpoints[%d].%s: %w", at, i, name, err))
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("%s.endpoints[%d].%s", at, i, name), "%w", err))
 		}
 	}
 	return errors.Join(errs...)

@@ -2,9 +2,9 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
@@ -54,7 +55,7 @@ func checkConfiguration(ctx context.Context, path string) (problems, warnings []
 		cfg, err = cfg.Complete()
 	}
 	if err != nil {
-		return settingsProblems(path, err), nil
+		return settingsProblems(path, "", err), nil
 	}
 	return checkReferences(ctx, path, cfg), cfg.Warnings(path)
 }
@@ -65,7 +66,7 @@ func contentError(field string, err error) error {
 	if _, unopened := errors.AsType[*fs.PathError](err); err == nil || unopened {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", field, err)
+	return fielderror.Errorf(field, "%w", err)
 }
 
 // checkRepositoryFiles checks a repository's files, as far as the installed binaries allow.
@@ -84,20 +85,21 @@ func checkRepositoryFiles(ctx context.Context, s gitconfig.Settings) error {
 func checkReferences(ctx context.Context, path string, cfg nodeconfig.Config) []health.Problem {
 	_, errEnvironment := restic.ReadEnvironment(cfg.Backups.EnvironmentFile)
 	_, errKey := keyring.Load(cfg.Security.EncryptionKeyFile)
-	problems := settingsProblems(path, errors.Join(
+	problems := settingsProblems(path, "", errors.Join(
 		cfg.CheckPullFiles(),
-		checkRepositoryFiles(ctx, cfg.ManifestRepository),
 		contentError("manifestURL", cfg.ManifestURL.CheckToken()),
 		contentError("security.encryptionKeyFile", errKey),
 		contentError("backups.environmentFile", errEnvironment),
 		contentError("security.sopsAgeKeyFile", sops.CheckKeyFile(cfg.Security.SOPSAgeKeyFile)),
 	))
+	// Only a message comes from holdfast-git, so its errors have no field.
+	problems = append(problems, settingsProblems(path, "manifestRepository", checkRepositoryFiles(ctx, cfg.ManifestRepository))...)
 	if len(cfg.Notifications.URLs) == 0 {
 		return problems
 	}
 	runtimeDir, err := runtimehost.FindRuntimeDir()
 	if err != nil {
-		return append(problems, settingsProblems(path, err)...)
+		return append(problems, settingsProblems(path, "", err)...)
 	}
 	binary := filepath.Join(runtimeDir, notifier.BinaryName)
 	for i, url := range cfg.Notifications.URLs {
@@ -115,20 +117,23 @@ func checkReferences(ctx context.Context, path string, cfg nodeconfig.Config) []
 	return problems
 }
 
-// settingsProblems returns a problem for each of the errors that err joins. err may be nil.
-func settingsProblems(path string, err error) []health.Problem {
-	if err == nil {
-		return nil
+// settingsProblems returns a problem for each of the errors that err joins. An error without a field is at the line of
+// section. err may be nil.
+func settingsProblems(path, section string, err error) []health.Problem {
+	if inFile, ok := errors.AsType[*nodeconfig.FileError](err); ok {
+		err = inFile.Err
 	}
 	var problems []health.Problem
-	for line := range strings.Lines(strings.TrimPrefix(err.Error(), "configuration "+path+": ")) {
-		problems = append(problems, health.Problem{
-			Code:     health.SettingsInvalid,
-			Severity: health.Error,
-			File:     path,
-			Line:     nodeconfig.LineOf(path, line),
-			Message:  strings.TrimSpace(line),
-		})
+	for _, e := range fielderror.Split(err) {
+		for line := range strings.Lines(e.Error()) {
+			problems = append(problems, health.Problem{
+				Code:     health.SettingsInvalid,
+				Severity: health.Error,
+				File:     path,
+				Line:     nodeconfig.LineOf(path, cmp.Or(e.Field, section)),
+				Message:  strings.TrimSpace(line),
+			})
+		}
 	}
 	return problems
 }

@@ -15,6 +15,7 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // maxLearned caps the secrets added to a record merely because they contain known credentials, as
@@ -34,23 +35,22 @@ type Policy struct {
 	Allowlist []string
 }
 
-// Check validates p by upstream's rules. The error starts with the name of the KubeletConfiguration
-// field.
+// Check validates p by upstream's rules. The error is a [fielderror.Error] of the KubeletConfiguration.
 func (p Policy) Check() error {
 	switch p.Kind {
 	case "", kubeletconfig.NeverVerify, kubeletconfig.NeverVerifyPreloadedImages, kubeletconfig.AlwaysVerify:
 		if len(p.Allowlist) > 0 {
-			return fmt.Errorf("preloadedImagesVerificationAllowlist requires imagePullCredentialsVerificationPolicy %s", kubeletconfig.NeverVerifyAllowlistedImages)
+			return fielderror.Clausef("preloadedImagesVerificationAllowlist", "requires imagePullCredentialsVerificationPolicy %s", kubeletconfig.NeverVerifyAllowlistedImages)
 		}
 		return nil
 	case kubeletconfig.NeverVerifyAllowlistedImages:
 	default:
-		return fmt.Errorf("imagePullCredentialsVerificationPolicy %q is unknown: want %s, %s, %s or %s", p.Kind,
+		return fielderror.Clausef("imagePullCredentialsVerificationPolicy", "%q is unknown: want %s, %s, %s or %s", p.Kind,
 			kubeletconfig.NeverVerify, kubeletconfig.NeverVerifyPreloadedImages, kubeletconfig.NeverVerifyAllowlistedImages, kubeletconfig.AlwaysVerify)
 	}
 	for i, pattern := range p.Allowlist {
 		if err := checkPattern(pattern); err != nil {
-			return fmt.Errorf("preloadedImagesVerificationAllowlist[%d] %q %w", i, pattern, err)
+			return fielderror.Clausef(fmt.Sprintf("preloadedImagesVerificationAllowlist[%d]", i), "%q %w", pattern, err)
 		}
 	}
 	return nil

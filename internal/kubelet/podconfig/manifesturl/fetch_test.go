@@ -271,7 +271,7 @@ func TestCheck(t *testing.T) {
 		"no such CA":             {Source{URL: "https://h", CAFile: dir + "/none"}, "manifestURL.caFile: open " + dir + "/none: no such file"},
 		"an empty CA":            {Source{URL: "https://h", CAFile: empty}, "contains no certificate in PEM"},
 		"a certificate alone":    {Source{URL: "https://h", CertFile: empty}, "manifestURL.certFile: must be set together with keyFile"},
-		"an empty pair":          {Source{URL: "https://h", CertFile: empty, KeyFile: empty}, "manifestURL.certFile, keyFile: "},
+		"an empty pair":          {Source{URL: "https://h", CertFile: empty, KeyFile: empty}, "manifestURL.certFile and keyFile: "},
 		"a token in the clear":   {Source{URL: "http://h", BearerTokenFile: "/x"}, "manifestURL.bearerTokenFile: the token would cross the network in the clear"},
 		"a token on loopback":    {Source{URL: "http://127.0.0.1:80", BearerTokenFile: "/x"}, ""},
 		"a token that will come": {Source{URL: "https://h", BearerTokenFile: dir + "/none"}, ""},

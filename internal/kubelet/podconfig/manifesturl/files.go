@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // tlsConfig loads the TLS files. An error starts with the field name.
@@ -18,7 +19,7 @@ func (s Source) tlsConfig() (*tls.Config, error) {
 	if s.CAFile != "" {
 		data, err := credentialfile.Read(s.CAFile, credentialfile.Certificates)
 		if err != nil {
-			return nil, fmt.Errorf("caFile: %w", err)
+			return nil, fielderror.Errorf("caFile", "%w", err)
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		cfg.RootCAs.AppendCertsFromPEM(data)
@@ -26,7 +27,7 @@ func (s Source) tlsConfig() (*tls.Config, error) {
 	if s.CertFile != "" {
 		pair, err := s.keyPair()
 		if err != nil {
-			return nil, fmt.Errorf("certFile, keyFile: %w", err)
+			return nil, fielderror.Clausef("certFile", "and keyFile: %w", err)
 		}
 		cfg.Certificates = []tls.Certificate{pair}
 	}
@@ -70,7 +71,7 @@ func (s Source) keyFile() ([]byte, error) {
 	}
 	data, err := os.ReadFile(s.SignatureKeyFile)
 	if err != nil {
-		return nil, fmt.Errorf("signatureKeyFile: %w", err)
+		return nil, fielderror.Errorf("signatureKeyFile", "%w", err)
 	}
 	return data, nil
 }
@@ -86,7 +87,7 @@ func (s Source) keys() (keys, error) {
 		err = errors.New("it contains no public key in PEM (BEGIN PUBLIC KEY)")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("signatureKeyFile: %s: %w", s.SignatureKeyFile, err)
+		return nil, fielderror.Errorf("signatureKeyFile", "%s: %w", s.SignatureKeyFile, err)
 	}
 	return found, nil
 }

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // A Source specifies where and how to fetch manifests. The JSON names are the keys of the
@@ -99,7 +100,7 @@ func (s Source) Check(field string) error {
 	}
 	var errs []error
 	report := func(name, format string, args ...any) {
-		errs = append(errs, fmt.Errorf(field+"."+name+": "+format, args...))
+		errs = append(errs, fielderror.Errorf(field+"."+name, format, args...))
 	}
 
 	t, err := parseTarget(s.URL)
@@ -134,12 +135,9 @@ func (s Source) Check(field string) error {
 	}
 
 	if len(errs) == 0 {
-		if _, err := s.tlsConfig(); err != nil {
-			errs = append(errs, fmt.Errorf("%s.%w", field, err))
-		}
-		if _, err := s.keys(); err != nil {
-			errs = append(errs, fmt.Errorf("%s.%w", field, err))
-		}
+		_, errTLS := s.tlsConfig()
+		_, errKeys := s.keys()
+		errs = append(errs, fielderror.Within(field, errors.Join(errTLS, errKeys)))
 	}
 	if s.period() < time.Second {
 		report("period", "%v is too short: at least 1s", s.period())
@@ -160,7 +158,7 @@ func (s Source) checkUnset(field string) error {
 	hasDurations := s.Period.Duration != 0 || s.Timeout.Duration != 0
 	hasRequestOptions := len(s.Headers) > 0 || s.MaxBytes != nil
 	if hasFiles || hasDurations || hasRequestOptions {
-		return fmt.Errorf("%s.url: required when the section has other settings", field)
+		return fielderror.Errorf(field+".url", "required when the section has other settings")
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // Settings contains the eviction* fields and mergeDefaultEvictionSettings of KubeletConfiguration. Map
@@ -89,8 +91,8 @@ func DefaultPolicy() Policy {
 	return p
 }
 
-// Parse validates settings and returns their Policy. The error lists every problem, each starting
-// with the name of its field.
+// Parse validates settings and returns their Policy. The error lists every problem, each as a
+// [fielderror.Error].
 func Parse(s Settings) (Policy, error) {
 	p := Policy{transitionPeriod: s.TransitionPeriod, maxPodGrace: s.MaxPodGracePeriod, watchMemory: s.WatchMemory}
 	if p.transitionPeriod == 0 {
@@ -98,10 +100,10 @@ func Parse(s Settings) (Policy, error) {
 	}
 	var errs []error
 	if p.transitionPeriod < 0 {
-		errs = append(errs, fmt.Errorf("evictionPressureTransitionPeriod %v must not be negative", s.TransitionPeriod))
+		errs = append(errs, fielderror.Clausef("evictionPressureTransitionPeriod", "%v must not be negative", s.TransitionPeriod))
 	}
 	if p.maxPodGrace < 0 {
-		errs = append(errs, fmt.Errorf("evictionMaxPodGracePeriod %d must not be negative", s.MaxPodGracePeriod))
+		errs = append(errs, fielderror.Clausef("evictionMaxPodGracePeriod", "%d must not be negative", s.MaxPodGracePeriod))
 	}
 
 	p.thresholds = thresholds("evictionHard", s.EffectiveHard(), &errs)
@@ -126,7 +128,7 @@ func thresholds(field string, amountBySignal map[string]string, errs *[]error) [
 	for _, name := range slices.Sorted(maps.Keys(amountBySignal)) {
 		value, err := parseThreshold(name, amountBySignal[name])
 		if err != nil {
-			*errs = append(*errs, fmt.Errorf("%s: %w", field, err))
+			*errs = append(*errs, fielderror.Errorf(field, "%w", err))
 		} else if value != nil {
 			all = append(all, threshold{signal: Signal(name), value: *value})
 		}
@@ -139,9 +141,9 @@ func setGrace(soft []threshold, s Settings, errs *[]error) {
 	const field = "evictionSoftGracePeriod"
 	for _, name := range slices.Sorted(maps.Keys(s.SoftGracePeriod)) {
 		if err := checkSignal(name); err != nil {
-			*errs = append(*errs, fmt.Errorf("%s: %w", field, err))
+			*errs = append(*errs, fielderror.Errorf(field, "%w", err))
 		} else if _, ok := s.Soft[name]; !ok {
-			*errs = append(*errs, fmt.Errorf("%s: evictionSoft has no threshold for %s", field, name))
+			*errs = append(*errs, fielderror.Errorf(field, "evictionSoft has no threshold for %s", name))
 		}
 	}
 
@@ -150,12 +152,12 @@ func setGrace(soft []threshold, s Settings, errs *[]error) {
 		t.soft = true
 		text, ok := s.SoftGracePeriod[string(t.signal)]
 		if !ok {
-			*errs = append(*errs, fmt.Errorf("%s: the soft threshold of %s needs a grace period here, such as 2m", field, t.signal))
+			*errs = append(*errs, fielderror.Errorf(field, "the soft threshold of %s needs a grace period here, such as 2m", t.signal))
 			continue
 		}
 		grace, err := time.ParseDuration(text)
 		if err != nil || grace < 0 {
-			*errs = append(*errs, fmt.Errorf("%s: %s: %q is not a valid duration, such as 2m", field, t.signal, text))
+			*errs = append(*errs, fielderror.Errorf(field, "%s: %q is not a valid duration, such as 2m", t.signal, text))
 		}
 		t.grace = grace
 	}
@@ -167,7 +169,7 @@ func setReclaim(all []threshold, amountBySignal map[string]string, errs *[]error
 	for _, name := range slices.Sorted(maps.Keys(amountBySignal)) {
 		value, err := parseReclaim(name, amountBySignal[name])
 		if err != nil {
-			*errs = append(*errs, fmt.Errorf("%s: %w", field, err))
+			*errs = append(*errs, fielderror.Errorf(field, "%w", err))
 			continue
 		}
 		found := false
@@ -178,7 +180,7 @@ func setReclaim(all []threshold, amountBySignal map[string]string, errs *[]error
 			}
 		}
 		if !found {
-			*errs = append(*errs, fmt.Errorf("%s: there is no threshold for %s, so the setting has no effect", field, name))
+			*errs = append(*errs, fielderror.Errorf(field, "there is no threshold for %s, so the setting has no effect", name))
 		}
 	}
 }

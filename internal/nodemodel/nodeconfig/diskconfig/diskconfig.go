@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -91,7 +92,7 @@ func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 	errClasses := c.checkStorageClasses()
 	errConfine := c.checkConfine()
 	if err := errors.Join(errSettings, errClasses, errConfine); err != nil {
-		return nil, fmt.Errorf("disks: %w", err)
+		return nil, fielderror.Errorf("disks", "%w", err)
 	}
 	return s, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/zonefile"
 )
 
@@ -40,7 +41,7 @@ func (a *Addresses) UnmarshalJSON(data []byte) error {
 		return nil
 	}
 	if json.Unmarshal(data, (*[]string)(a)) != nil {
-		return fmt.Errorf("dns: %s is neither an address nor a list of addresses", data)
+		return fielderror.Errorf("dns", "%s is neither an address nor a list of addresses", data)
 	}
 	return nil
 }
@@ -132,7 +133,7 @@ type zoneBuilder struct {
 // addError records err, unless it is nil, as the error of one entry in a section of the settings.
 func (b *zoneBuilder) addError(section, name string, err error) {
 	if err != nil {
-		b.errs = append(b.errs, fmt.Errorf("dns.%s[%q]: %w", section, name, err))
+		b.errs = append(b.errs, fielderror.Errorf(fmt.Sprintf("dns.%s[%q]", section, name), "%w", err))
 	}
 }
 

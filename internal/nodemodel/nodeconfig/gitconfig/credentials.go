@@ -2,9 +2,9 @@ package gitconfig
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // CheckFiles returns an error for each file of the settings that a fetch could not use.
@@ -38,7 +38,7 @@ func (s Settings) ReadFiles() (map[string][]byte, error) {
 		}
 		content, err := credentialfile.Read(file.path, file.parse)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("manifestRepository.%s: %w", file.field, err))
+			errs = append(errs, fielderror.Errorf("manifestRepository."+file.field, "%w", err))
 		}
 		contents[file.path] = content
 	}

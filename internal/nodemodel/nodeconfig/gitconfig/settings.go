@@ -17,6 +17,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 )
 
 // Settings are the section manifestRepository of a node's configuration. Its files are read for each
@@ -148,12 +150,12 @@ func (s Settings) Validate() error {
 		if reflect.ValueOf(s).IsZero() {
 			return nil
 		}
-		return errors.New("manifestRepository.url: required when the section has other settings")
+		return fielderror.Errorf("manifestRepository.url", "required when the section has other settings")
 	}
 
 	var errs []error
 	report := func(field, format string, args ...any) {
-		errs = append(errs, fmt.Errorf("manifestRepository.%s: %s", field, fmt.Sprintf(format, args...)))
+		errs = append(errs, fielderror.Errorf("manifestRepository."+field, format, args...))
 	}
 	if e, err := ParseURL(s.URL); err != nil {
 		report("url", "%v", err)
