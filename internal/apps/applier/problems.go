@@ -28,6 +28,12 @@ var transient = regexp.MustCompile(`failed calling webhook|conversion webhook fo
 // IsTransient reports whether a message of the API server has a cause that may pass, such as an unreachable webhook.
 func IsTransient(message string) bool { return transient.MatchString(message) }
 
+// TerminatingError returns the error of a release that waits for the deletion of one of its objects. Only its message
+// comes back from Helm, which [IsTransient] recognizes.
+func TerminatingError(object string) error {
+	return fmt.Errorf("%s is being deleted, and the release waits until it is gone; check its finalizers", object)
+}
+
 func isImmutable(err error) bool {
 	return apierrors.IsInvalid(err) && immutable.MatchString(err.Error())
 }

@@ -14,3 +14,9 @@ func TestMentionsImmutable(t *testing.T) {
 		}
 	}
 }
+
+func TestTerminationIsTransient(t *testing.T) {
+	if err := TerminatingError("Secret default/db"); !IsTransient(err.Error()) {
+		t.Errorf("%v: got a lasting failure", err)
+	}
+}

@@ -77,7 +77,7 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 		return false, fmt.Errorf("get %s: %w", object, err)
 	}
 	if obj.DeletionTimestamp != nil {
-		return false, terminatingError(object.String())
+		return false, applier.TerminatingError(object.String())
 	}
 
 	releases, err := o.histories(ctx, "")

@@ -136,7 +136,7 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	var obj metav1.PartialObjectMetadata
 	if json.Unmarshal(body, &obj) == nil && obj.DeletionTimestamp != nil {
 		object := health.Object{Kind: obj.Kind, Namespace: obj.Namespace, Name: obj.Name}
-		return statusResponse(apierrors.NewBadRequest(terminatingError(object.String()).Error()))
+		return statusResponse(apierrors.NewBadRequest(applier.TerminatingError(object.String()).Error()))
 	}
 
 	if owner := applier.ReleaseOf(&obj); g.command == "upgrade" && owner != g.deletion.Release {

@@ -104,7 +104,7 @@ func (o *operation) restore(ctx context.Context) error {
 		return o.deleteRevisions(ctx, o.history)
 	}
 	if len(inventory.Terminating) > 0 {
-		return terminatingError(inventory.Terminating[0].String())
+		return applier.TerminatingError(inventory.Terminating[0].String())
 	}
 
 	// A post-upgrade hook usually writes the CA bundle into a webhook, and a restore runs no hooks.
@@ -159,8 +159,4 @@ func (o *operation) hasClaims(ctx context.Context, list string) (bool, error) {
 		}
 	}
 	return true, nil
-}
-
-func terminatingError(object string) error {
-	return fmt.Errorf("%s is being deleted, and the release waits until it is gone; check its finalizers", object)
 }

@@ -100,8 +100,8 @@ func (p *Pinner) Created() <-chan struct{} { return p.created }
 func (p *Pinner) Restarted() <-chan struct{} { return p.restarted }
 
 // Set replaces the pins for all pods that are created from now on. An image without an entry is pulled
-// by its policy. The images of both arguments are exempt from garbage collection. Set copies its
-// arguments, and never blocks.
+// by its policy. The images of both arguments are exempt from garbage collection. The caller must not
+// modify them afterwards. Set never blocks.
 func (p *Pinner) Set(workloads map[health.Object]Workload, retained []Digests) {
 	if !p.cfg.Enabled {
 		return
@@ -109,24 +109,14 @@ func (p *Pinner) Set(workloads map[health.Object]Workload, retained []Digests) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	p.mu.retained = nil
-	for _, digests := range retained {
-		p.mu.retained = append(p.mu.retained, maps.Clone(digests))
-	}
-
 	if p.mu.workloads == nil {
-		p.mu.workloads = map[health.Object]Workload{}
 		close(p.known)
 	}
-	if maps.EqualFunc(p.mu.workloads, workloads, Workload.equal) {
-		return
+	if !maps.EqualFunc(p.mu.workloads, workloads, Workload.equal) {
+		p.unpinned.Notify()
 	}
-	clear(p.mu.workloads)
-	for key, w := range workloads {
-		w.Digests = maps.Clone(w.Digests)
-		p.mu.workloads[key] = w
-	}
-	p.unpinned.Notify()
+	p.mu.workloads = maps.Collect(maps.All(workloads)) // never nil
+	p.mu.retained = retained
 }
 
 // Retained returns the names of the images that garbage collection must retain, and whether they are
