@@ -39,7 +39,7 @@ func main() {
 	flag.StringVar(&o.holdfast, "holdfast", "bin/holdfast-metrics-server", "Holdfast's `binary`")
 	flag.StringVar(&o.upstream, "upstream", "bin/bench/upstream/metrics-server", "upstream's `binary`")
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
-	flag.StringVar(&o.rows, "rows", "", "the `directory` in which to save the row for the table of the five systems")
+	flag.StringVar(&o.rows, "rows", "", "the `file` in which to save the row for the table of the five systems")
 	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
 	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 15s, as in their manifests; 10s with -requests)")
 	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 8; 2 with -requests)")

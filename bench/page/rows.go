@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
+	"slices"
 )
 
 // A System is one of the five systems.
@@ -19,56 +19,64 @@ const (
 	MetricsServer    System = "Metrics server"
 )
 
-// A Row is a system's result in the table of all five, which several benchmarks measure.
+// A Row is a system's result in the table of all five. Several benchmarks measure the rows, and each may be
+// repeated without the others.
 type Row struct {
-	System System
-	// Version is that of the measured binary. [Table.SaveRows] sets it.
-	Version string
+	System System `json:"system"`
+	// Version is that of the measured binary, and Host describes where it ran. [Table.SaveRows] sets both.
+	Version string `json:"version"`
+	Host    string `json:"host"`
 	// Measure says what the values are, and Setting with what load they were measured.
-	Measure, Setting string
-	// Reference names what Holdfast is compared with, unless that is upstream.
-	Reference string
-	Values    []Value
+	Measure string `json:"measure"`
+	Setting string `json:"setting"`
+	// Reference names what Holdfast is compared with, if upstream was not measured.
+	Reference string  `json:"reference,omitempty"`
+	Values    []Value `json:"values"`
 }
 
 // A Value is one quantity, of which less is better.
 type Value struct {
-	Unit                string
-	Holdfast, Reference float64
+	Unit      string  `json:"unit"`
+	Holdfast  float64 `json:"holdfast"`
+	Reference float64 `json:"reference"`
 }
 
-// SaveRows stores rows for [LoadRow]. It does nothing if dir is empty.
-func (t *Table) SaveRows(dir string, rows ...Row) error {
-	if dir == "" {
+// SaveRows replaces the rows of their systems in a file, which must have a row for each of them. It does nothing
+// if file is empty.
+func (t *Table) SaveRows(file string, rows ...Row) error {
+	if file == "" {
 		return nil
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	all, err := LoadRows(file)
+	if err != nil {
 		return err
 	}
+
 	for _, row := range rows {
-		row.Version = t.version
-		data, err := json.Marshal(row)
-		if err != nil {
-			return err
+		i := slices.IndexFunc(all, func(old Row) bool { return old.System == row.System })
+		if i < 0 {
+			return fmt.Errorf("%s has no row for %q", file, row.System)
 		}
-		if err := os.WriteFile(rowFile(dir, row.System), data, 0o644); err != nil {
-			return err
-		}
+		row.Version, row.Host = t.version, t.host
+		all[i] = row
 	}
-	return nil
-}
 
-// LoadRow returns the row that was last saved for a system.
-func LoadRow(dir string, system System) (Row, error) {
-	var row Row
-	data, err := os.ReadFile(rowFile(dir, system))
+	data, err := json.MarshalIndent(all, "", "\t")
 	if err != nil {
-		return row, err
+		return err
 	}
-	if err := json.Unmarshal(data, &row); err != nil {
-		return row, fmt.Errorf("%s: %w", rowFile(dir, system), err)
-	}
-	return row, nil
+	return os.WriteFile(file, append(data, '\n'), 0o644)
 }
 
-func rowFile(dir string, system System) string { return filepath.Join(dir, string(system)+".json") }
+// LoadRows returns the rows in a file, in the order of the table.
+func LoadRows(file string) ([]Row, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var rows []Row
+	if err := json.Unmarshal(data, &rows); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return rows, nil
+}

@@ -28,6 +28,7 @@ type Config struct {
 type Table struct {
 	cfg     Config
 	version string
+	host    string
 	head    string
 }
 
@@ -55,7 +56,7 @@ func begin(ctx context.Context, cfg Config, hostCPU cpuClock) (*Table, error) {
 			return nil, err
 		}
 	}
-	return &Table{cfg: cfg, version: version, head: Caption(cfg.Part, "Holdfast "+version, m, cfg.Method)}, nil
+	return &Table{cfg: cfg, version: version, host: describe(m), head: Caption(cfg.Part, "Holdfast "+version, m, cfg.Method)}, nil
 }
 
 // Finish prints the results below their caption, and writes both into the page, if there is a page.
@@ -70,8 +71,11 @@ func (t *Table) Finish(results string) error {
 
 // Caption returns the paragraph above a table: what was measured, on which host, and how.
 func Caption(part, versions string, m procfs.Machine, method string) string {
-	return fmt.Sprintf("%s. %s, %d cores; Linux %s, cgroup %s.\n%s Repeat with `bench/run %s`.\n\n",
-		versions, m.CPU, m.Cores, m.Kernel, m.Cgroup, method, part)
+	return fmt.Sprintf("%s. %s.\n%s Repeat with `bench/run %s`.\n\n", versions, describe(m), method, part)
+}
+
+func describe(m procfs.Machine) string {
+	return fmt.Sprintf("%s, %d cores; Linux %s, cgroup %s", m.CPU, m.Cores, m.Kernel, m.Cgroup)
 }
 
 var versionPattern = regexp.MustCompile(`\bv\d+\.\d+\.\d+\S*`)

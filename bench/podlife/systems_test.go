@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	rowsDir   = flag.String("rows", "", "systems: the directory in which to save the rows for the table of the five systems")
+	rowsFile  = flag.String("rows", "", "systems: the file in which to save the rows for the table of the five systems")
 	pods      = flag.Int("pods", 110, "systems: the number of static pods")
 	edits     = flag.Int("edits", 10, "systems: how many pods are edited; the containers of the others are killed")
 	files     = flag.Int("files", 200000, "systems: the number of files in all volumes")
@@ -37,7 +37,7 @@ func BenchmarkSystems(b *testing.B) {
 	var theirs *podlife.Systems
 	if *upstream != "" {
 		theirs = systems(b, "upstream", load, func(b *testing.B, n *joined.Node) *kubelet { return startUpstream(b, n, *upstream) })
-		check(b, table.SaveRows(*rowsDir, podlife.SystemRows(load, ours, theirs)...))
+		check(b, table.SaveRows(*rowsFile, podlife.SystemRows(load, ours, theirs)...))
 	}
 	check(b, table.Finish(podlife.SystemsTable(ours, theirs)))
 }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -18,26 +18,40 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A node is one provisioner with a class of tmpfs mounts. Its records are on the host's disk.
+// scanPeriod is the default time between two scans of upstream's provisioner.
+const scanPeriod = 10 * time.Second
+
+// A node is one provisioner with a class of tmpfs mounts. Holdfast's records are on the host's disk.
 type node struct {
-	b         *testing.B
-	api       kubernetes.Interface
-	name, dir string
-	volumes   int
-	cmd       *exec.Cmd
-	changes   <-chan watch.Event   // of its PVs
-	free      *v1.PersistentVolume // one of them
+	b       *testing.B
+	api     kubernetes.Interface
+	name    string
+	volumes int
+	process *process
+	changes <-chan watch.Event     // of its PVs
+	pvs     []*v1.PersistentVolume // as they were created at the start
+
+	// These are its results. Those that were not measured are zero.
+	startup                          time.Duration
+	offers, withdrawals, turnarounds podlife.Series
+	idleCPU, churnCPU                time.Duration // per minute
+	resident                         int64         // bytes
 }
 
-func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node {
-	n := &node{b: b, api: c.Admin(), name: name, dir: b.TempDir(), volumes: volumes}
+// A condition recognizes a change of a PV.
+type condition func(watch.EventType, *v1.PersistentVolume) bool
+
+// startNode starts a provisioner, and waits until all its PVs exist.
+func (c *cluster) startNode(name string, volumes int, isUpstream bool) *node {
+	b := c.b
+	n := &node{b: b, api: c.Admin(), name: name, volumes: volumes, process: c.newProcess(name, isUpstream)}
 	meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}
 	_, err := n.api.CoreV1().Nodes().Create(b.Context(), &v1.Node{ObjectMeta: meta}, metav1.CreateOptions{})
 	testkit.Must(b, err)
@@ -47,115 +61,145 @@ func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node
 	testkit.Must(b, err)
 	b.Cleanup(w.Stop)
 	n.changes = w.ResultChan()
-
-	// Each provisioner has its own mount namespace into which only this directory propagates, so
-	// that it does not see the mounts of later nodes.
-	disktest.Tmpfs(b, n.dir)
-	testkit.Must(b, syscall.Mount("", n.dir, "", syscall.MS_SHARED, ""))
 	for i := range volumes {
-		testkit.Must(b, disktest.MountTmpfs(filepath.Join(n.dir, fmt.Sprint("disk-", i))))
+		testkit.Must(b, disktest.MountTmpfs(filepath.Join(n.process.dir, fmt.Sprint("disk-", i))))
 	}
-	config := b.TempDir()
-	testkit.Must(b, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", name, n.dir), 0o644))
-	testkit.Must(b, os.WriteFile(config+"/labelsForPV", []byte("node: "+name), 0o644))
-	n.cmd = exec.CommandContext(b.Context(), *program, "--kubeconfig", c.Kubeconfig(), "--config-dir", config,
-		"--state-dir", b.TempDir(), "--listen-address=127.0.0.1:0", "--control-socket=")
-	n.cmd.Env = append(os.Environ(), "MY_NODE_NAME="+name)
-	n.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+
+	began := n.process.start(b)
+	for range volumes {
+		n.pvs = append(n.pvs, n.await(func(change watch.EventType, _ *v1.PersistentVolume) bool { return change == watch.Added }))
+	}
+	n.startup = time.Since(began)
 	return n
 }
 
-// start returns the time from starting the provisioner until all PVs exist.
-func (n *node) start() time.Duration {
-	log, err := os.Create(n.b.TempDir() + "/log")
-	testkit.Must(n.b, err)
-	defer log.Close()
-	n.cmd.Stderr = log
-	start := time.Now()
-	testkit.Must(n.b, n.cmd.Start())
-	n.b.Cleanup(func() {
-		_ = n.cmd.Wait() // it was killed
-		if text, _ := os.ReadFile(log.Name()); n.b.Failed() {
-			n.b.Logf("%s:\n%s", n.name, text[max(0, len(text)-2000):])
-		}
-	})
-	for range n.volumes {
-		n.free = n.await(watch.Added, func(*v1.PersistentVolume) bool { return true })
-	}
-	return time.Since(start)
-}
-
-func (n *node) await(change watch.EventType, match func(*v1.PersistentVolume) bool) *v1.PersistentVolume {
+func (n *node) await(done condition) *v1.PersistentVolume {
 	n.b.Helper()
 	for timeout := time.After(time.Minute); ; {
 		select {
 		case event := <-n.changes:
-			pv, ok := event.Object.(*v1.PersistentVolume)
-			if !ok {
-				n.b.Fatalf("the watch ended: %v", event.Object)
-			}
-			if event.Type == change && match(pv) {
+			if pv := n.pvOf(event); done(event.Type, pv) {
 				return pv
 			}
 		case <-timeout:
-			n.b.Fatalf("%s: the PV was not %s within a minute", n.name, change)
+			n.b.Fatalf("%s: the PV did not change within a minute", n.name)
 		}
 	}
 }
 
-// mountAndUnmount returns how long a new mount takes to get its PV, and to lose it.
-func (n *node) mountAndUnmount() (offer, withdrawal time.Duration) {
-	// A consistent list may wait for a timer of the API server, which ticks every 100 ms. Without this pause,
-	// each mount would have the same phase.
-	time.Sleep(rand.N(100 * time.Millisecond))
-	path, err := os.MkdirTemp(n.dir, "new-")
-	testkit.Must(n.b, err)
-	start := time.Now()
-	testkit.Must(n.b, disktest.MountTmpfs(path))
-	pv := n.await(watch.Added, func(pv *v1.PersistentVolume) bool { return localpv.Path(pv) == path })
-	offer = time.Since(start)
-
-	start = time.Now()
-	testkit.Must(n.b, syscall.Unmount(path, syscall.MNT_DETACH))
-	n.await(watch.Modified, func(now *v1.PersistentVolume) bool { return now.UID == pv.UID && now.DeletionTimestamp != nil })
-	withdrawal = time.Since(start)
-
-	testkit.Must(n.b, os.Remove(path))
-	_, err = n.api.CoreV1().PersistentVolumes().Patch(n.b.Context(), pv.Name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{})
-	testkit.Must(n.b, err) // in place of the controller manager
-	return offer, withdrawal
+func (n *node) pvOf(event watch.Event) *v1.PersistentVolume {
+	pv, ok := event.Object.(*v1.PersistentVolume)
+	if !ok {
+		n.b.Fatalf("%s: the watch ended: %v", n.name, event.Object)
+	}
+	return pv
 }
 
-// turnaround returns how long an empty volume takes from its claim's deletion to being available.
-func (n *node) turnaround() time.Duration {
-	time.Sleep(500 * time.Millisecond) // the controller manager may make 20 requests a second
-	old, claims := n.free, n.api.CoreV1().PersistentVolumeClaims("default")
-	claim, err := claims.Create(n.b.Context(), &v1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{GenerateName: "claim-"},
-		Spec: v1.PersistentVolumeClaimSpec{
-			VolumeName: old.Name, StorageClassName: &n.name, AccessModes: old.Spec.AccessModes,
-			Resources: v1.VolumeResourceRequirements{Requests: old.Spec.Capacity},
-		},
-	}, metav1.CreateOptions{})
-	testkit.Must(n.b, err)
-	n.await(watch.Modified, func(pv *v1.PersistentVolume) bool { return pv.UID == old.UID && pv.Status.Phase == v1.VolumeBound })
+// timeAcrossPeriod begins count operations, spread evenly over a scan period, and returns how long each took. It does
+// not wait for one before it begins the next: each would then begin just after a scan, which is upstream's worst case.
+func (n *node) timeAcrossPeriod(count int, begin func(i int) condition) (took podlife.Series) {
+	type operation struct {
+		began time.Time
+		done  condition
+	}
+	var pending []operation
+	next := time.Tick(scanPeriod / time.Duration(count))
+	timeout := time.After(scanPeriod + time.Minute)
+	for begun := 0; len(took) < count; {
+		select {
+		case <-next:
+			if begun < count {
+				began := time.Now()
+				pending = append(pending, operation{began, begin(begun)})
+				begun++
+			}
+		case event := <-n.changes:
+			pv := n.pvOf(event)
+			if i := slices.IndexFunc(pending, func(op operation) bool { return op.done(event.Type, pv) }); i >= 0 {
+				took = append(took, time.Since(pending[i].began))
+				pending = slices.Delete(pending, i, i+1)
+			}
+		case <-timeout:
+			n.b.Fatalf("%s: %d PVs did not change within a minute", n.name, len(pending))
+		}
+	}
+	return took
+}
 
-	start := time.Now()
-	testkit.Must(n.b, claims.Delete(n.b.Context(), claim.Name, metav1.DeleteOptions{}))
-	n.free = n.await(watch.Modified, func(pv *v1.PersistentVolume) bool {
-		return pv.Name == old.Name && pv.UID != old.UID && pv.Status.Phase == v1.VolumeAvailable
+// mount adds a volume at path. The condition recognizes its PV.
+func (n *node) mount(path string) condition {
+	testkit.Must(n.b, disktest.MountTmpfs(path))
+	return func(change watch.EventType, pv *v1.PersistentVolume) bool {
+		return change == watch.Added && localpv.Path(pv) == path
+	}
+}
+
+// timeMounts measures how long a new mount takes to get its PV. It is for upstream, which withdraws no PV.
+func (n *node) timeMounts() {
+	const count = 10 // Upstream's client delays a longer burst of requests.
+	n.offers = n.timeAcrossPeriod(count, func(i int) condition { return n.mount(filepath.Join(n.process.dir, fmt.Sprint("new-", i))) })
+}
+
+// timeMountsAndUnmounts measures how long a new mount takes to get its PV, and to lose it. The controller manager
+// must be stopped.
+func (n *node) timeMountsAndUnmounts(count int) {
+	for i := range count {
+		// A consistent list may wait for a timer of the API server, which ticks every 100 ms. Without this pause,
+		// each mount would have the same phase.
+		time.Sleep(rand.N(100 * time.Millisecond))
+		path := filepath.Join(n.process.dir, fmt.Sprint("new-", i))
+		start := time.Now()
+		pv := n.await(n.mount(path))
+		n.offers = append(n.offers, time.Since(start))
+
+		start = time.Now()
+		testkit.Must(n.b, syscall.Unmount(path, syscall.MNT_DETACH))
+		n.await(func(_ watch.EventType, now *v1.PersistentVolume) bool {
+			return now.UID == pv.UID && now.DeletionTimestamp != nil
+		})
+		n.withdrawals = append(n.withdrawals, time.Since(start))
+
+		testkit.Must(n.b, os.Remove(path))
+		_, err := n.api.CoreV1().PersistentVolumes().Patch(n.b.Context(), pv.Name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{})
+		testkit.Must(n.b, err) // in place of the controller manager
+	}
+}
+
+// timeTurnarounds measures how long an empty volume takes from its claim's deletion to being available.
+func (n *node) timeTurnarounds(count int) {
+	claims := n.api.CoreV1().PersistentVolumeClaims("default")
+	for _, old := range n.pvs[:count] {
+		_, err := claims.Create(n.b.Context(), &v1.PersistentVolumeClaim{
+			ObjectMeta: metav1.ObjectMeta{Name: old.Name},
+			Spec: v1.PersistentVolumeClaimSpec{
+				VolumeName: old.Name, StorageClassName: &n.name, AccessModes: old.Spec.AccessModes,
+				Resources: v1.VolumeResourceRequirements{Requests: old.Spec.Capacity},
+			},
+		}, metav1.CreateOptions{})
+		testkit.Must(n.b, err)
+		n.await(func(_ watch.EventType, pv *v1.PersistentVolume) bool {
+			return pv.UID == old.UID && pv.Status.Phase == v1.VolumeBound
+		})
+	}
+
+	n.turnarounds = n.timeAcrossPeriod(count, func(i int) condition {
+		old := n.pvs[i]
+		testkit.Must(n.b, claims.Delete(n.b.Context(), old.Name, metav1.DeleteOptions{}))
+		return func(_ watch.EventType, pv *v1.PersistentVolume) bool {
+			return pv.Name == old.Name && pv.UID != old.UID && pv.Status.Phase == v1.VolumeAvailable
+		}
 	})
-	return time.Since(start)
 }
 
 func (n *node) usage() procfs.Usage {
-	usage, err := procfs.ReadUsage(n.cmd.Process.Pid)
+	usage, err := procfs.ReadUsage(n.process.cmd.Process.Pid)
 	testkit.Must(n.b, err)
 	return usage
 }
 
 // createForeignPVs creates copies of an existing PV for other nodes, ten for each.
-func createForeignPVs(b *testing.B, c *controlplane.Test, count int) {
+func (c *cluster) createForeignPVs(count int) {
+	b := c.b
 	pvs := c.Admin().CoreV1().PersistentVolumes()
 	existing, err := pvs.List(b.Context(), metav1.ListOptions{Limit: 1})
 	testkit.Must(b, err)

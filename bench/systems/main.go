@@ -1,4 +1,4 @@
-// Command systems joins the rows that the benchmarks of the five systems have saved into one table. It
+// Command systems formats the rows that the benchmarks of the five systems have saved as one table. It
 // measures nothing; `bench/run systems` runs those benchmarks first.
 package main
 
@@ -6,35 +6,32 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
-	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
 const part = "systems"
 
 func main() {
-	dir := flag.String("rows", "bin/bench/rows", "the `directory` with the saved rows")
+	file := flag.String("rows", "bench/systems.json", "the `file` with the saved rows")
 	docs := flag.Bool("docs", false, "also write the tables in docs/performance.md and README.md")
 	flag.Parse()
-	if err := run(*dir, *docs); err != nil {
+	if err := run(*file, *docs); err != nil {
 		fmt.Fprintln(os.Stderr, "systems:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir string, docs bool) error {
-	rows, err := loadRows(dir)
+func run(file string, docs bool) error {
+	rows, err := page.LoadRows(file)
 	if err != nil {
 		return err
 	}
-	machine, err := procfs.ReadMachine(runtime.NumCPU())
-	if err != nil {
-		return fmt.Errorf("describe the host: %w", err)
+	if len(rows) == 0 {
+		return fmt.Errorf("%s has no rows", file)
 	}
 
-	text := page.Caption(part, "Holdfast "+rows[0].Version, machine, "One run of each benchmark.") + table(rows)
+	text := caption(rows) + table(rows)
 	fmt.Print(text)
 	if !docs {
 		return nil
@@ -43,20 +40,4 @@ func run(dir string, docs bool) error {
 		return err
 	}
 	return page.Replace("README.md", part, ratioTable(rows))
-}
-
-// loadRows returns the row of each system. All must describe the same version.
-func loadRows(dir string) ([]page.Row, error) {
-	var rows []page.Row
-	for _, system := range []page.System{page.PodConfiguration, page.StatusCache, page.ResourceAnalyzer, page.Provisioner, page.MetricsServer} {
-		row, err := page.LoadRow(dir, system)
-		if err != nil {
-			return nil, fmt.Errorf(`%w; run "bench/run systems"`, err)
-		}
-		rows = append(rows, row)
-		if row.Version != rows[0].Version {
-			return nil, fmt.Errorf(`the rows describe both %s and %s; run "bench/run systems"`, rows[0].Version, row.Version)
-		}
-	}
-	return rows, nil
 }

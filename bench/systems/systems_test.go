@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -14,45 +15,51 @@ func TestTable(t *testing.T) {
 		{System: page.MetricsServer, Measure: "CPU / memory", Setting: "9 nodes", Values: []page.Value{
 			{Unit: "s", Holdfast: 3.67, Reference: 14.7}, {Unit: "MB", Holdfast: 95.4, Reference: 605},
 		}},
-		{System: page.Provisioner, Measure: "mount", Setting: "9 volumes", Reference: "Holdfast with 1", Values: []page.Value{
-			{Unit: "ms", Holdfast: 90, Reference: 60},
+		{System: page.Provisioner, Measure: "mount", Setting: "9 volumes", Reference: "upstream's period", Values: []page.Value{
+			{Unit: "ms", Holdfast: 26, Reference: 10000},
 		}},
 	})
 	want := `| system | measure | load | Holdfast | upstream | Holdfast ÷ upstream |
 |---|---|---|--:|--:|--:|
 | Metrics server | CPU / memory | 9 nodes | 3.7 s / 95 MB | 14.7 s / 605 MB | 0.25 / 0.16 |
-| Local volume provisioner | mount | 9 volumes | 90 ms | not measured; Holdfast with 1: 60 ms | 1.50 × Holdfast with 1 |
+| Local volume provisioner | mount | 9 volumes | 26 ms | not measured; upstream's period: 10000 ms | 0.003 × upstream's period |
 `
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("table (-want +got):\n%s", diff)
 	}
 }
 
-func TestRowsMustBeCompleteAndOfOneVersion(t *testing.T) {
-	dir := t.TempDir()
-	save := func(version string, systems ...page.System) {
-		t.Helper()
-		table, err := page.Begin(t.Context(), page.Config{VersionCommand: []string{"echo", version}})
+func TestCaptionNamesEveryVersionAndHost(t *testing.T) {
+	got := caption([]page.Row{
+		{System: page.PodConfiguration, Version: "v1", Host: "Small"},
+		{System: page.StatusCache, Version: "v1", Host: "Small"},
+		{System: page.Provisioner, Version: "v2", Host: "Small"},
+		{System: page.MetricsServer, Version: "v1", Host: "Large"},
+	})
+	want := `Holdfast v1. Small.
+Local volume provisioner: Holdfast v2.
+Metrics server: Holdfast v1. Large.
+` + "One run of each benchmark. Repeat with `bench/run systems`.\n\n"
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("caption (-want +got):\n%s", diff)
+	}
+}
+
+func TestPagesShowTheSavedRows(t *testing.T) {
+	rows, err := page.LoadRows("../systems.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, want := range map[string]string{
+		"../../docs/performance.md": caption(rows) + table(rows),
+		"../../README.md":           ratioTable(rows),
+	} {
+		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, system := range systems {
-			if err := table.SaveRows(dir, page.Row{System: system}); err != nil {
-				t.Fatal(err)
-			}
+		if !strings.Contains(string(text), want) {
+			t.Errorf("%s is stale; run \"bench/run systems-docs\" to write:\n%s", file, want)
 		}
-	}
-
-	save("v1.0.0", page.PodConfiguration, page.StatusCache, page.ResourceAnalyzer, page.Provisioner)
-	if _, err := loadRows(dir); err == nil || !strings.Contains(err.Error(), string(page.MetricsServer)) {
-		t.Errorf("with a missing row: error %v, want one that names the row", err)
-	}
-	save("v0.9.0", page.MetricsServer)
-	if _, err := loadRows(dir); err == nil || !strings.Contains(err.Error(), "v0.9.0") {
-		t.Errorf("with an older row: error %v, want one that names its version", err)
-	}
-	save("v1.0.0", page.MetricsServer)
-	if rows, err := loadRows(dir); err != nil || len(rows) != 5 {
-		t.Errorf("got %d rows and error %v, want 5 rows", len(rows), err)
 	}
 }

@@ -7,6 +7,23 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
+// caption names the version and the host of the first row, and then of each row that was measured otherwise.
+func caption(rows []page.Row) string {
+	var b strings.Builder
+	first := rows[0]
+	fmt.Fprintf(&b, "Holdfast %s. %s.\n", first.Version, first.Host)
+	for _, row := range rows[1:] {
+		switch {
+		case row.Host != first.Host:
+			fmt.Fprintf(&b, "%s: Holdfast %s. %s.\n", row.System, row.Version, row.Host)
+		case row.Version != first.Version:
+			fmt.Fprintf(&b, "%s: Holdfast %s.\n", row.System, row.Version)
+		}
+	}
+	fmt.Fprintf(&b, "One run of each benchmark. Repeat with `bench/run %s`.\n\n", part)
+	return b.String()
+}
+
 // table formats the rows with all their values.
 func table(rows []page.Row) string {
 	var b strings.Builder
@@ -33,11 +50,19 @@ func ratioTable(rows []page.Row) string {
 }
 
 func ratios(row page.Row) string {
-	text := cell(row, func(v page.Value) string { return fmt.Sprintf("%.2f", v.Holdfast/v.Reference) })
+	text := cell(row, func(v page.Value) string { return ratio(v.Holdfast / v.Reference) })
 	if row.Reference != "" {
 		return fmt.Sprintf("%s × %s", text, row.Reference)
 	}
 	return text
+}
+
+// ratio formats a ratio with two decimals, unless its first digit comes later.
+func ratio(r float64) string {
+	if r < 0.01 {
+		return fmt.Sprintf("%.1g", r)
+	}
+	return fmt.Sprintf("%.2f", r)
 }
 
 func cell(row page.Row, format func(page.Value) string) string {
