@@ -160,7 +160,7 @@ triplet-arm64 := aarch64-linux-gnu
 # The layers of the full tier, and what each needs. The guest runs alone, because its programs miss their timeouts
 # if it has less than a core.
 LAYERS            := unit integration+lifetime guest e2e
-needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.7.0)
+needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.8.0)
 needs-lifetime    := build $(RELEASES)
 needs-guest       := build images $(NFPM)
 needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
@@ -354,10 +354,10 @@ $(BIN)/tools/v0.6.0:
 	@./hack/build-release $(@F) 5387235e $@
 
 $(BIN)/tools/v0.7.0:
-	@./hack/build-release $(@F) 074ccfd0 $@ holdfast-provisioner holdfast-metrics-server
+	@./hack/build-release $(@F) 074ccfd0 $@
 
 $(BIN)/tools/v0.8.0:
-	@./hack/build-release $(@F) 821df106 $@
+	@./hack/build-release $(@F) 821df106 $@ holdfast-provisioner holdfast-metrics-server
 
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0

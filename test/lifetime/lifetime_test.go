@@ -71,7 +71,7 @@ func findBinaries(t *testing.T) binaries {
 			path, err = filepath.EvalSymlinks(path)
 		}
 		if err != nil {
-			t.Fatalf("%v: run \"make build bin/tools/v0.{2..6}.0\"", err)
+			t.Fatalf("%v: run \"make build bin/tools/v0.{2..8}.0\"", err)
 		}
 		return path
 	}

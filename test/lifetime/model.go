@@ -39,11 +39,12 @@ const (
 	v050    version = "v0.5.0"
 	v060    version = "v0.6.0"
 	v070    version = "v0.7.0"
+	v080    version = "v0.8.0"
 	current version = "current" // the binary under test
 )
 
 // releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040, v050, v060, v070} }
+func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080} }
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
