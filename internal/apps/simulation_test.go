@@ -3,9 +3,9 @@ package apps
 import (
 	"cmp"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
@@ -28,14 +28,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-var histories = flag.Uint64("histories", defaultHistories(), "the number of histories in TestSimulation")
-
-// defaultHistories allows for the race detector, with which a history takes several times as long.
-func defaultHistories() uint64 {
+// histories returns the number of histories. With the race detector, each takes several times as long.
+func histories(t *testing.T) uint64 {
+	count := "200"
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		return 100
+		count = "100"
 	}
-	return 2000
+	n, err := strconv.ParseUint(cmp.Or(os.Getenv("HOLDFAST_HISTORIES"), count), 10, 64)
+	testkit.Must(t, err)
+	return n
 }
 
 // TestSimulation takes the real Controller through random histories in simulated time. The documents, the
@@ -49,17 +50,14 @@ func defaultHistories() uint64 {
 //	simnode_test.go    pods, images and the registry; simapi_test.go: the API
 //
 // A failure prints its history, and -run 'TestSimulation/^17$' repeats the events of one.
-// The flag -histories sets their number; with -short, only the first 200 run.
+// Only the first 200 exist, unless HOLDFAST_HISTORIES sets their number; CI runs 2,000.
 func TestSimulation(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, so collections would be frequent
 	seed := testkit.Seed(t)
 	s := newSimulation(t)
 
-	count, ran := *histories, 0
-	if testing.Short() {
-		count = min(count, 200)
-	}
-	for history := range count {
+	ran := 0
+	for history := range histories(t) {
 		t.Run(strconv.FormatUint(history, 10), func(t *testing.T) {
 			ran++
 			synctest.Test(t, func(t *testing.T) { s.newWorld(t, rand.New(rand.NewPCG(seed, history))).run() })
