@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -180,15 +181,25 @@ func (c *checker) checkValuesFields(s *configSpec) {
 
 // checkValues checks the syntax of a values file. The error quotes no value.
 func checkValues(text []byte) error {
-	data, err := yaml.YAMLToJSON(text)
+	documents, err := helmerror.Documents(text)
 	if err != nil {
-		if where, ok := strings.CutPrefix(err.Error(), "yaml: line "); ok {
-			return errors.New("not valid YAML: line " + where)
-		}
-		return errors.New("not valid YAML")
+		return errors.New(`only a comment may follow "---"`)
 	}
-	if data[0] != '{' && string(data) != "null" {
-		return errors.New("not a mapping")
+	for i, document := range documents {
+		place := ""
+		if i > 0 {
+			place = fmt.Sprintf("document %d: ", i+1)
+		}
+		data, err := yaml.YAMLToJSON(document)
+		if err != nil {
+			if where, ok := strings.CutPrefix(err.Error(), "yaml: line "); ok {
+				return errors.New(place + "not valid YAML: line " + where)
+			}
+			return errors.New(place + "not valid YAML")
+		}
+		if data[0] != '{' && string(data) != "null" {
+			return errors.New(place + "not a mapping")
+		}
 	}
 	return nil
 }

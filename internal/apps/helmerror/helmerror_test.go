@@ -62,12 +62,15 @@ func TestKnownValuesAreMasked(t *testing.T) {
 	m := NewMasker("shop")
 	m.AddSecretValues([]byte(`{user: admin, database: shop, tls: true, pin: 123456789, list: [{url: "postgres://ann:Tr0ub4dor@db/x"}], odd: "a\"b <c>"}`))
 	m.AddValues([]byte(`{image: "nginx:1.27", auth: {rootPassword: correct-horse, existingSecret: db-login}, env: [{name: API_TOKEN, value: staple}]}`))
+	m.AddSecretValues([]byte("---\na: replaced-one\n--- # next\na: second-one\n---\n"))
+	m.AddValues([]byte("a: b\n---\npassword: third-one"))
 	m.AddURL("https://a.test/app.tgz?signature=c2lnbmVk")
 	asJSON, _ := json.Marshal(`a"b <c>`)
 
 	for text, want := range map[string]string{
 		"user admin is no administrator":                   "user *** is no administrator",
 		"Service shop: true, db-login":                     "Service shop: true, db-login",
+		"replaced-one, second-one, third-one":              "***, ***, ***",
 		"got 123456789 or 1.23456789e+08":                  "got *** or ***",
 		"postgres rejects Tr0ub4dor":                       "postgres rejects ***",
 		fmt.Sprintf("%q %s", `a"b <c>`, asJSON):            `"***" "***"`,

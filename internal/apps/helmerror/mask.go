@@ -10,10 +10,14 @@
 package helmerror
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"regexp"
 	"slices"
@@ -22,6 +26,7 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
@@ -115,11 +120,11 @@ func (m *Masker) Add(value string) {
 }
 
 // AddSecretValues adds all strings and numbers in a values file that comes from a Secret.
-func (m *Masker) AddSecretValues(file []byte) { m.addLeaves(decode(file), true) }
+func (m *Masker) AddSecretValues(file []byte) { m.addFile(file, true) }
 
 // AddValues adds those values of an ordinary values file whose names suggest a secret. The other values, such as
 // images and ports, are what makes an error understandable.
-func (m *Masker) AddValues(file []byte) { m.addLeaves(decode(file), false) }
+func (m *Masker) AddValues(file []byte) { m.addFile(file, false) }
 
 // AddURL adds the password and the query parameters of a URL.
 func (m *Masker) AddURL(address string) {
@@ -136,13 +141,35 @@ func (m *Masker) AddURL(address string) {
 	}
 }
 
-// decode returns the content of a values file, or nil if it is invalid. Helm then never gets to see the file.
-func decode(file []byte) (values any) {
-	_ = yaml.Unmarshal(file, &values, func(d *json.Decoder) *json.Decoder {
-		d.UseNumber()
-		return d
-	})
-	return values
+// Documents splits a values file into its YAML documents, all of which Helm reads. The error may quote the file.
+func Documents(file []byte) (documents [][]byte, _ error) {
+	if !bytes.HasSuffix(file, []byte("\n")) {
+		file = append(slices.Clip(file), '\n') // the reader may drop an unterminated line
+	}
+	reader := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(file)))
+	for {
+		document, err := reader.Read()
+		if errors.Is(err, io.EOF) {
+			return documents, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, document)
+	}
+}
+
+// addFile ignores errors, because Helm never gets to see an invalid values file.
+func (m *Masker) addFile(file []byte, isSecret bool) {
+	documents, _ := Documents(file)
+	for _, document := range documents {
+		var values any
+		_ = yaml.Unmarshal(document, &values, func(d *json.Decoder) *json.Decoder {
+			d.UseNumber()
+			return d
+		})
+		m.addLeaves(values, isSecret)
+	}
 }
 
 func (m *Masker) addLeaves(value any, isSecret bool) {
