@@ -23,8 +23,11 @@ import (
 
 const (
 	maxReleaseName = 53        // Helm's limit
-	maxUnpacked    = 100 << 20 // bytes; Helm's limit for a chart
+	maxUnpacked    = 100 << 20 // bytes of a chart, which Helm loads into memory
+	tooLargeHint   = "list its large files in .helmignore, and package it again"
 )
+
+var errTooLarge = fmt.Errorf("the chart is larger than %d MiB unpacked", maxUnpacked>>20)
 
 // Check returns the problems of a HelmChart or HelmChartConfig, and none for another document.
 func Check(d manifest.Document) []manifest.Problem {
@@ -102,7 +105,9 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 		const hint = "write the output of `base64 -w0 CHART.tgz`"
 		if data, err := s.archive(); err != nil {
 			c.report("spec.chartContent", "not base64", hint)
-		} else if err := checkArchive(data); err != nil {
+		} else if err := checkArchive(data); errors.Is(err, errTooLarge) {
+			c.report("spec.chartContent", err.Error(), tooLargeHint)
+		} else if err != nil {
 			c.report("spec.chartContent", err.Error(), hint)
 		}
 		return
@@ -149,16 +154,19 @@ func checkArchive(data []byte) error {
 	}
 
 	found := false
-	files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked))
+	limited := &io.LimitedReader{R: unpacked, N: maxUnpacked + 1}
+	files := tar.NewReader(limited)
 	for {
 		header, err := files.Next()
 		switch {
+		case limited.N == 0:
+			return errTooLarge
 		case errors.Is(err, io.EOF) && found:
 			return nil
 		case errors.Is(err, io.EOF):
 			return errors.New("the archive has no Chart.yaml")
 		case err != nil:
-			return fmt.Errorf("the archive is damaged or too large: %w", err)
+			return fmt.Errorf("the archive is damaged: %w", err)
 		}
 		if path.Base(header.Name) == "Chart.yaml" {
 			found = true

@@ -1,7 +1,12 @@
 package helmchart
 
 import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -9,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const header = "apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: shop, namespace: kube-system}\nspec:\n"
@@ -23,6 +29,22 @@ func parse(t *testing.T, text string) []manifest.Document {
 		t.Fatal(r.Problems)
 	}
 	return r.Documents
+}
+
+// chartContent returns the field with an archive of one file, which declares one size in MiB and has another.
+func chartContent(t *testing.T, declared int64, actual int) string {
+	t.Helper()
+	compress := func(data []byte) []byte {
+		var out bytes.Buffer
+		w := gzip.NewWriter(&out)
+		_, err := w.Write(data)
+		testkit.Must(t, errors.Join(err, w.Close()))
+		return out.Bytes()
+	}
+	var head bytes.Buffer
+	testkit.Must(t, tar.NewWriter(&head).WriteHeader(&tar.Header{Name: "shop/Chart.yaml", Size: declared << 20}))
+	archive := append(compress(head.Bytes()), bytes.Repeat(compress(make([]byte, 1<<20)), actual)...)
+	return "  chartContent: " + base64.StdEncoding.EncodeToString(archive) + "\n"
 }
 
 func TestCheck(t *testing.T) {
@@ -49,6 +71,8 @@ func TestCheck(t *testing.T) {
 		"a value after a separator":          {oci + `  valuesContent: "a: b\n--- secret"`, "a.yaml:6: spec.valuesContent: only a comment may follow"},
 		"a fraction":                         {oci + "  set: {image.tag: 1.10}\n", "a.yaml:6: spec.set[image.tag]: a number with a fraction"},
 		"no archive":                         {"  chartContent: c2hvcA==\n", "a.yaml:5: spec.chartContent: not a gzip archive"},
+		"a damaged archive":                  {chartContent(t, 2, 1), "a.yaml:5: spec.chartContent: the archive is damaged: unexpected EOF"},
+		"a large archive":                    {chartContent(t, 100, 100), "a.yaml:5: spec.chartContent: the chart is larger than 100 MiB unpacked; list its large files in .helmignore"},
 		"a timeout without unit":             {oci + "  timeout: 300\n", "a.yaml:6: spec.timeout: expected a duration"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -59,6 +59,9 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	if _, namesField := errors.AsType[*fieldError](err); namesField {
 		return "", err
 	}
+	if errors.Is(err, errTooLarge) {
+		return "", &fieldError{field: "spec.chart", message: errTooLarge.Error(), hint: tooLargeHint}
+	}
 	if err != nil {
 		return "", &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -307,6 +308,10 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 		d.report(line, col, ReasonInvalid, "metadata.deletionTimestamp", "only the API server may set it", "", "remove the field")
 	}
 	for _, e := range validationErrors(k, obj) {
+		if exceedsDataLimit(k, e) {
+			d.reportDataLimit(k, root)
+			continue
+		}
 		line, col := root.locate(e.Field)
 		suggestion, hint := advise(e)
 		if d.isConfidential(e.Field) && !strings.HasPrefix(e.Field, "metadata") {
@@ -314,6 +319,32 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 		}
 		d.report(line, col, ReasonInvalid, e.Field, ErrorMessage(e), suggestion, hint)
 	}
+}
+
+// exceedsDataLimit reports whether e rejects the total size of the values of a ConfigMap or a Secret. For a
+// ConfigMap, that error has an empty path.
+func exceedsDataLimit(k Kind, e *field.Error) bool {
+	if e.Type != field.ErrorTypeTooLong {
+		return false
+	}
+	return (k.GVK.Kind == "ConfigMap" && e.Field == "[]") || (k.GVK.Kind == "Secret" && e.Field == "data")
+}
+
+// reportDataLimit reports the size of a ConfigMap or a Secret at its largest value.
+func (d *decoder) reportDataLimit(k Kind, root *value) {
+	var largest string
+	var size, line, col int
+	for _, section := range root.fields {
+		for _, m := range section.value.fields {
+			text, _ := m.value.data.(string)
+			if section.name != "metadata" && len(text) > size {
+				largest = section.name + "[" + m.name + "]"
+				size, line, col = len(text), m.line, m.col
+			}
+		}
+	}
+	message := fmt.Sprintf("the values of a %s may have %d MiB in all, and this is the largest", k.GVK.Kind, corev1.MaxSecretSize>>20)
+	d.report(line, col, ReasonInvalid, largest, message, "", "move large files to a volume or an image, or divide the keys among several objects")
 }
 
 func validationErrors(k Kind, obj runtime.Object) field.ErrorList {

@@ -71,10 +71,18 @@ func TestParse(t *testing.T) {
 func itoa(n int) string { b, _ := json.Marshal(n); return string(b) }
 
 func TestParseFileProblems(t *testing.T) {
+	// Each of the two values would fit by itself.
+	large := func(kind, section string) string {
+		half := strings.Repeat("x", 1<<19)
+		return "apiVersion: v1\nkind: " + kind + "\nmetadata: {name: a}\n" + section + ":\n  small: " + half + "\n  big: x" + half + "\n"
+	}
+	const tooLarge = " may have 1 MiB in all, and this is the largest; move large files to a volume or an image, or divide the keys among several objects"
 	tests := []struct{ name, file, in, want string }{
 		{"empty", "a.yaml", "", "a.yaml:1: the file is empty; delete the file to remove its objects"},
 		{"white space", "a.yaml", " \n\n", "a.yaml:1: the file is empty; delete the file to remove its objects"},
 		{"too large", "a.yaml", strings.Repeat("#", MaxFileSize+1), "a.yaml:1: larger than 10 MiB; split it into several files"},
+		{"large ConfigMap", "a.yaml", large("ConfigMap", "data"), "a.yaml:6: ConfigMap default/a: data[big]: the values of a ConfigMap" + tooLarge},
+		{"large Secret", "a.yaml", large("Secret", "stringData"), "a.yaml:6: Secret default/a: stringData[big]: the values of a Secret" + tooLarge},
 		{"json cut off", "a.json", "{\n\"kind\":\n\"Pod\"", "a.json:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
 		{"text after json", "a.json", "{}\n{}", "a.json:2: not valid JSON: text after the JSON value; check brackets, commas and quotes near this line"},
 		{"json is not yaml", "a.json", "{kind: Pod}", "a.json:1: not valid JSON: invalid character; check brackets, commas and quotes near this line"},
