@@ -114,7 +114,7 @@ func (s source) pending() bool {
 // updateGate publishes the sources of each image. Nothing waits for a file that cannot be imported.
 func (d *Dir) updateGate() {
 	sources := map[string][]source{}
-	for _, ref := range d.pendingRefs {
+	for ref := range d.pendingRefs {
 		sources[ref] = []source{{}}
 	}
 

@@ -3,6 +3,7 @@ package imagedir
 import (
 	"bytes"
 	"context"
+	"errors"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,48 @@ func TestGate(t *testing.T) {
 				id, _, _ := w.runtime.Image(t.Context(), ref)
 				if waited := time.Since(began); err != nil || (waited > 0) != test.waits || (id != old) != test.renewed {
 					t.Errorf("waited %v, %v; the image is new: %t", waited, err, id != old)
+				}
+			})
+		})
+	}
+}
+
+// TestGateReleasesEachArchive copies two archives, and starts a container while the first is being imported.
+func TestGateReleasesEachArchive(t *testing.T) {
+	const ref = "reg.example/a:1"
+	for name, test := range map[string]struct {
+		earlier string // the file from which the image has been imported before
+		fail    error
+	}{
+		"new":      {},
+		"replaced": {earlier: "a.tar"},
+		"renamed":  {earlier: "old.tar"},
+		"failing":  {fail: errors.New("the disk is full")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				if test.earlier != "" {
+					w.put(test.earlier, w.archive("1", ref))
+					w.run()
+					w.advance(soon)
+					w.stop()
+					w.remove(test.earlier)
+				}
+				w.put("a.tar", w.archive("2", ref))
+				w.put("b.tar", w.archive("3", "reg.example/b:1"))
+				w.runtime.importTime = time.Hour
+				w.runtime.fail = test.fail
+				w.run()
+				defer w.stop()
+				w.advance(time.Minute)
+
+				if err := w.d.cfg.Gate.wait(t.Context(), ref); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				if got := w.d.Archives()[1]; got.State != Importing {
+					t.Errorf("the container starts when %s is %s, want %s", got.File, got.State, Importing)
 				}
 			})
 		})

@@ -119,7 +119,7 @@ type Dir struct {
 	problems    map[string]manifest.Problem // by file name; "" is the directory
 	ignored     map[string]bool             // the other files, which have been logged once
 	lastCheck   time.Time                   // when the images were last verified
-	pendingRefs []string                    // image names that the current reconcile may give to another image
+	pendingRefs map[string]bool             // image names that the current reconcile may give to another image
 	reported    []manifest.Problem          // the last argument of Report
 	saved       string                      // the content of the state file
 
@@ -137,6 +137,7 @@ func New(cfg Config) *Dir {
 	return &Dir{
 		cfg: cfg, log: cfg.Log.With("dir", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
 		files: map[string]fileState{}, records: map[string]record{}, problems: map[string]manifest.Problem{}, ignored: map[string]bool{},
+		pendingRefs: map[string]bool{},
 	}
 }
 
@@ -165,7 +166,7 @@ func (d *Dir) Run(ctx context.Context) error {
 		d.scan(time.Now())
 		d.updateGate()
 		next := d.reconcile(ctx)
-		d.pendingRefs = nil
+		clear(d.pendingRefs)
 		d.publish("")
 		var due <-chan time.Time
 		if !next.IsZero() {

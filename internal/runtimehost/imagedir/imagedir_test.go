@@ -28,6 +28,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeRuntime keeps images in memory.
 type fakeRuntime struct {
+	importTime time.Duration
+
 	mu      sync.Mutex
 	fail    error
 	ids     map[string]string
@@ -42,6 +44,7 @@ func (f *fakeRuntime) Image(_ context.Context, ref string) (id string, pinned bo
 }
 
 func (f *fakeRuntime) Import(_ context.Context, archive io.Reader, images []ociimage.Named) error {
+	time.Sleep(f.importTime)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.fail != nil {

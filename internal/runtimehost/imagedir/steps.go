@@ -87,11 +87,16 @@ func (d *Dir) importFile(ctx context.Context, file string, f *os.File, current s
 		return &conflictError{other, ref}
 	}
 
-	// If this version of the file is new, pods wait for its images until the end of this reconcile.
+	// If this version of the file is new, pods wait for its images until this import ends.
 	if !d.records[file].same(current) {
 		for _, img := range archive.Images {
-			d.pendingRefs = append(d.pendingRefs, img.Ref)
+			d.pendingRefs[img.Ref] = true
 		}
+		defer func() {
+			for _, img := range archive.Images {
+				delete(d.pendingRefs, img.Ref)
+			}
+		}()
 		d.updateGate()
 	}
 
@@ -144,9 +149,9 @@ func (s contextReader) Seek(offset int64, whence int) (int64, error) { return s.
 func (d *Dir) forget(ctx context.Context, file string) {
 	before := d.records[file].Images
 	delete(d.records, file)
-	// Another file may be about to provide these names, so pods wait for the end of this reconcile.
+	// Another file may be about to provide these names, so pods wait for its import, or for the end of this reconcile.
 	for _, img := range before {
-		d.pendingRefs = append(d.pendingRefs, img.Ref)
+		d.pendingRefs[img.Ref] = true
 	}
 	d.unpin(ctx, before)
 	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
