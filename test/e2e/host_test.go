@@ -6,42 +6,32 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 )
 
-// An inventory lists the host resources that a node could leak.
+// An inventory lists the host resources that a node could leak. It has those of other programs too.
 type inventory struct {
-	Mounts   []string
-	Links    []string
-	Rules    []string
-	Cgroups  []string
-	Forward  string
-	RunDirs  []string
-	NetNS    []string
-	Programs []string
+	Links   []string
+	Rules   []string
+	Cgroups []string
+	RunDirs []string
 }
 
 func takeInventory(t *testing.T) inventory {
 	t.Helper()
 	return inventory{
-		Mounts:   lines(t, "findmnt", "-rno", "TARGET"),
-		Links:    lines(t, "ip", "-br", "link"),
-		Rules:    append(lines(t, "iptables-save", "-t", "filter"), lines(t, "iptables-save", "-t", "nat")...),
-		Cgroups:  glob(t, "/sys/fs/cgroup/*/holdfast-*", "/sys/fs/cgroup/holdfast-*"),
-		Forward:  read(t, "/proc/sys/net/ipv4/ip_forward"),
-		RunDirs:  runDirs(t),
-		NetNS:    glob(t, "/run/netns/*", "/var/run/netns/*"),
-		Programs: processes(t, "holdfast-e2e-"),
+		Links:   lines(t, "ip", "-br", "link"),
+		Rules:   append(lines(t, "iptables-save", "-t", "filter"), lines(t, "iptables-save", "-t", "nat")...),
+		Cgroups: glob(t, "/sys/fs/cgroup/*/holdfast-*", "/sys/fs/cgroup/holdfast-*"),
+		RunDirs: glob(t, "/run/holdfast/*"),
 	}
 }
 
-// same reports how the host's current state differs from the inventory.
-func (want inventory) same(t *testing.T) {
+// networkState returns the links and the firewall rules of a namespace, and whether it forwards packets.
+func (ns netns) networkState(t *testing.T) []string {
 	t.Helper()
-	if diff := cmp.Diff(takeInventory(t), want); diff != "" {
-		t.Errorf("the host changed (-now +before):\n%s", diff)
-	}
+	// The state of a link is omitted, because the kernel updates it some time after the link is set up.
+	const script = `ip -br link | cut -d' ' -f1; iptables-save -t filter; iptables-save -t nat; grep -H . /proc/sys/net/ipv4/ip_forward`
+	return lines(t, "nsenter", "--net="+string(ns), "sh", "-ec", script)
 }
 
 // lines runs a command and returns its lines, sorted, without counters and
@@ -106,14 +96,4 @@ func processes(t *testing.T, text string) []string {
 		}
 	}
 	return found
-}
-
-// runDirs lists the instances' directories in /run. The directory that they share counts only once no
-// instance is left, because the last one removes it.
-func runDirs(t *testing.T) []string {
-	dirs := glob(t, "/run/holdfast/*")
-	if len(dirs) > 1 {
-		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(dir) == "host" })
-	}
-	return dirs
 }

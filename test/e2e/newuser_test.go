@@ -11,17 +11,18 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // TestNewUser follows a new user's first hour. Each step builds on the previous one.
+// It is not parallel, because all nodes of a host share the record of whether forwarding was off.
 func TestNewUser(t *testing.T) {
-	needNode(t)
-	testenv.Need(t, "ip", "iptables")
-	host := takeInventory(t)
-	n := newNode(t)
+	// Any program that starts a container changes the links and rules of the real host.
+	w := newIsolatedHost(t)
+	w.host.run(t, "echo 0 >/proc/sys/net/ipv4/ip_forward")
+	network := w.host.networkState(t)
+	n := w.newNode(t)
 	example, err := os.ReadFile("../../examples/web.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -181,6 +182,7 @@ func TestNewUser(t *testing.T) {
 	step(t, "uninstall leaves the host as it was", func(t *testing.T) {
 		n.t = t
 		n.write("kept.yaml", web)
+		in := n.openInstance()
 		out := n.holdfast("uninstall", "--yes")
 		if err := containsAll(out, "Kept: "+filepath.Join(n.root, "manifests")); err != nil {
 			t.Error(err)
@@ -189,7 +191,17 @@ func TestNewUser(t *testing.T) {
 		if err != nil || len(entries) != 1 || entries[0].Name() != "manifests" {
 			t.Errorf("left in the root directory: %v, %v; want only the manifests", entries, err)
 		}
-		host.same(t)
+		if diff := cmp.Diff(w.host.networkState(t), network); diff != "" {
+			t.Errorf("the network changed (-now +before):\n%s", diff)
+		}
+
+		// Mounts, cgroups and processes are shared with other programs, so only those that name the node count.
+		n.isGone()
+		for mount := range strings.Lines(read(t, "/proc/self/mountinfo")) {
+			if strings.Contains(mount, filepath.Base(in.Root)) || strings.Contains(mount, in.Run()) {
+				t.Errorf("still mounted: %s", mount)
+			}
+		}
 	})
 	n.t = t
 }
