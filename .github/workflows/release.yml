@@ -54,6 +54,8 @@ jobs:
           name: dist
       - run: sha256sum --check SHA256SUMS
       - name: Attest the provenance of the files
+        # For a private repository, GitHub stores attestations only with an enterprise plan.
+        if: ${{ !github.event.repository.private }}
         uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: SHA256SUMS
