@@ -97,10 +97,13 @@ runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic i
 	@umask 022 && ./runtime/build.sh $(BIN)/runtime
 
 # Other distributions have the build's dependencies under other names and paths.
-DEPS_WITH_APT := $(if $(shell command -v apt-get),deps)
+BUILD_DEPS := $(if $(shell command -v apt-get),deps,check-static)
+
+check-static:
+	@./hack/check-static
 
 # BUILT=1 installs or packages what is in bin/ as it is.
-install: $(if $(BUILT),,$(if $(DESTDIR),,$(DEPS_WITH_APT)) build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
+install: $(if $(BUILT),,$(if $(DESTDIR),,$(BUILD_DEPS)) build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
 	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX:%/=%)' UNITDIR='$(UNITDIR)' ./hack/install $(BIN) $(notdir $(programs))
 	@$(if $(DESTDIR),,$(unlink))
 	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
@@ -127,7 +130,7 @@ push: $(addons) runtime charts ## build the images and charts of the add-ons, an
 	done
 	@HELM=$(BIN)/runtime/helm CHARTS='$(CHARTS)' PLAIN_HTTP='$(PLAIN_HTTP)' ./hack/push '$(REGISTRY)' '$(TAG)' $(BIN)/addon-images $(BIN)/charts
 
-packages: $(if $(BUILT),,$(DEPS_WITH_APT) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm, a tarball and a single file for this machine in dist/ (FORMATS=, MAINTAINER=)
+packages: $(if $(BUILT),,$(BUILD_DEPS) $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm, a tarball and a single file for this machine in dist/ (FORMATS=, MAINTAINER=)
 	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
 
 # A release is reproducible, and its images are tagged with its version.
@@ -412,4 +415,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help check-root check-host outdated tour up test test-full test-cluster test-skew test-upstream test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean
+.PHONY: help check-root check-host check-static outdated tour up test test-full test-cluster test-skew test-upstream test-soak race faults ageing long silence lifetime deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 deps-guest-arm64 deps-bench install packages dist test-arm64 compile-arm build runtime images charts push unit integration e2e conformance guest guest-test guest-arm64 guest-small controlplane cover fuzz bench fmt lint verify check big clean

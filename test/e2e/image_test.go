@@ -20,7 +20,7 @@ const busyboxImage = "holdfast.local/busybox:test"
 // importBusybox imports the busybox image into the node.
 func (n *node) importBusybox() {
 	n.t.Helper()
-	testenv.Need(n.t, "busybox")
+	testenv.Need(n.t, "/bin/busybox")
 	program, err := os.ReadFile("/bin/busybox")
 	if err != nil {
 		n.t.Fatal(err)
