@@ -39,6 +39,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/pitfalls"
 )
 
 // sources reads the manifest directory, repository and URL, and passes their pods to the kubelet
@@ -279,6 +280,7 @@ func dirWarnings(set manifestdir.Set) []health.Problem {
 	for _, d := range set.Documents {
 		warnings = append(warnings, manifest.CheckCapabilities(d)...)
 		warnings = append(warnings, podgates.Warnings(d)...)
+		warnings = append(warnings, pitfalls.GeneratedVariables(d)...)
 	}
 	return warnings
 }

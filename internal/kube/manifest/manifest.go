@@ -67,6 +67,7 @@ type Document struct {
 
 	root     *value    // source positions; nil for a restored or generated document
 	sources  Sources   // the objects from which a generated document may come
+	traced   bool      // sources is complete; see Sources.Trace
 	original []byte    // see EncryptedFile
 	ignored  []Problem // see Ignored
 	sum      *textSum  // see Sum; may be nil

@@ -48,6 +48,7 @@ func (s Sources) Keys() []Key {
 func (s Sources) Trace(r *Result, data []byte) {
 	for i, d := range r.Documents {
 		r.Documents[i].sources = s.of(d.Key.object())
+		r.Documents[i].traced = true
 	}
 	if len(r.Problems) == 0 {
 		return
@@ -132,6 +133,10 @@ func (d Document) origin(path string) health.Position {
 	}
 	return d.sources.locate(generated, path)
 }
+
+// IsGenerated reports whether a kustomization itself has set a field, as its generators do, and no manifest has.
+// It reports false for a restored document, whose sources are unknown.
+func (d Document) IsGenerated(path string) bool { return d.traced && d.origin(path).File == "" }
 
 // RenameFiles returns the document with other names for its file and for the files of its sources.
 func (d Document) RenameFiles(rename func(string) string) Document {

@@ -77,20 +77,28 @@ var (
 	quoted     = regexp.MustCompile(`^["'“‘„].*["'”’“]$`)
 	comment    = regexp.MustCompile(`(^#\s|\s#)`)
 	assignment = regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|PASSWORD)=|^Bearer `)
-	invisible  = regexp.MustCompile(`^[\s\pZ]|[\s\pZ]$|\p{Cf}`)
+	invisible  = regexp.MustCompile(`^[\s\pZ]|[\s\pZ]$|[\r\p{Cf}]`)
 )
 
 // Suspicion describes the part of a credential that its author probably did not intend, or returns "".
 func Suspicion(credential string) string {
-	switch {
-	case quoted.MatchString(credential):
-		return "the quotes count as part of the credential"
-	case comment.MatchString(credential):
-		return "the comment counts as part of the credential"
-	case assignment.MatchString(credential):
+	if assignment.MatchString(credential) {
 		return "the name before the value counts as part of the credential"
-	case invisible.MatchString(credential):
-		return "a space or an invisible character counts as part of the credential"
+	}
+	return suspicion(credential, "credential")
+}
+
+// ValueSuspicion is [Suspicion] for the value of a NAME=VALUE line, which may well begin with another name.
+func ValueSuspicion(value string) string { return suspicion(value, "value") }
+
+func suspicion(text, noun string) string {
+	switch {
+	case quoted.MatchString(text):
+		return "the quotes count as part of the " + noun
+	case comment.MatchString(text):
+		return "the comment counts as part of the " + noun
+	case invisible.MatchString(text):
+		return "a space or an invisible character counts as part of the " + noun
 	default:
 		return ""
 	}

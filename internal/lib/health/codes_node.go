@@ -38,7 +38,7 @@ const (
 	// The node's settings have been edited, and apply at its next restart.
 	SettingsPending Code = "SettingsPending"
 
-	// A size or a credential is valid, but probably not what its author meant.
+	// A size, a credential or a variable of an env file is valid, but probably not what its author meant.
 	SettingsSuspicious Code = "SettingsSuspicious"
 
 	// The host has restarted without stopping the agent first, as after a power cut or a crash of the kernel.

@@ -35,6 +35,7 @@ func Find(docs []manifest.Document) []health.Problem {
 	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs), writers.Predict(docs))
 	for _, d := range docs {
 		warnings = append(warnings, decimalModes(d)...)
+		warnings = append(warnings, GeneratedVariables(d)...)
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
 			warnings = append(warnings, loopbackAddress(d, obj)...)
