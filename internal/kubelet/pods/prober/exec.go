@@ -3,7 +3,9 @@ package prober
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -24,7 +26,7 @@ func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Contain
 	case ctx.Err() != nil:
 		return false, "", ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
-		return false, err.Error(), nil
+		return false, fmt.Sprintf("command timed out: %q did not finish within %s", strings.Join(command, " "), timeout), nil
 	case err != nil:
 		return false, "", err
 	}

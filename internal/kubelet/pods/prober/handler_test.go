@@ -34,7 +34,7 @@ func (fakeExec) ExecSync(ctx context.Context, id string, cmd []string, timeout t
 		case <-ctx.Done():
 			return nil, nil, 0, ctx.Err()
 		default:
-			return nil, nil, 0, fmt.Errorf("command %q timed out after %s: %w", cmd, timeout, context.DeadlineExceeded)
+			return nil, nil, 0, fmt.Errorf("timeout %s exceeded: %w", timeout, context.DeadlineExceeded)
 		}
 	case "broken":
 		return nil, nil, 0, errors.New("container not found")
@@ -103,7 +103,7 @@ func TestExec(t *testing.T) {
 		{"ends with 0", []string{"ok"}, want{ok: true}},
 		{"ends with 1", []string{"code", "1"}, want{output: "code|1@c1"}},
 		{"variables", []string{"a=$(A)", "b=$(B)", "c=$(C)", "$$(A)"}, want{output: "a=1|b=|c=$(C)|$(A)@c1"}},
-		{"takes too long", []string{"sleep"}, want{output: "timed out after 3s"}},
+		{"takes too long", []string{"sleep"}, want{output: `command timed out: "sleep" did not finish within 3s`}},
 		{"cannot run", []string{"broken"}, want{err: "container not found"}},
 		{"long output", []string{strings.Repeat("x", 2*maxOutput)}, want{output: strings.Repeat("x", maxOutput)}},
 	}
