@@ -3,6 +3,7 @@ package manifestdir
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,7 +27,7 @@ func (s state) winner(key manifest.Key, docs []manifest.Document, r scanResult) 
 		return winner
 	}
 	for _, d := range docs {
-		// Only a change to the original replaces the pod. A restart or an upgrade of the agent does not.
+		// Only a change to the original replaces the pod. It may have happened while the agent was stopped.
 		mayApply := bytes.Equal(d.Written, winner.Written) || s.isNew(d)
 		if mayApply && isCopyOf(winner.File, d.File) {
 			winner = d
@@ -37,10 +38,11 @@ func (s state) winner(key manifest.Key, docs []manifest.Document, r scanResult) 
 
 // isNew reports whether a document that is not active has been added or edited since the last scan.
 func (s state) isNew(d manifest.Document) bool {
-	return s.scanned && !slices.ContainsFunc(s.duplicates, func(old manifest.Document) bool {
-		return old.File == d.File && bytes.Equal(old.Written, d.Written)
-	})
+	return s.duplicates != nil && !s.duplicates.Has(versionOf(d))
 }
+
+// versionOf identifies a document by its file and content.
+func versionOf(d manifest.Document) string { return fmt.Sprintf("%x %s", d.Sum(), d.File) }
 
 // isCopyOf reports whether name is derived from original, as etcd-old.yaml, old-etcd.yaml, etcd2.yaml and
 // etcd.yaml.new are from etcd.yaml.

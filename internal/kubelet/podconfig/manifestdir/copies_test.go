@@ -24,11 +24,11 @@ const stateOf080 = `{"version": 1, "formerFiles": {"Pod default/etcd": "etcd.yml
 {"apiVersion":"v1","kind":"Pod","metadata":{"name":"etcd","namespace":"default"},"spec":{"containers":[{"image":"old","name":"c"}]}}}]}`
 
 func TestCopiesOfAManifest(t *testing.T) {
-	const restart = "restart"
+	const restart, stop = "restart", "stop"
 	for name, test := range map[string]struct {
 		policy OtherNames
 		state  string
-		steps  []string // each lists the files of one pod as FILE=IMAGE, or restarts the agent
+		steps  []string // each lists the files of one pod as FILE=IMAGE, restarts the agent, or stops it until the next files are written
 		want   string   // empty if the pod is removed
 	}{
 		"the last, as upstream": {policy: ReadOtherNames, steps: []string{"etcd-old.yaml=old etcd.yaml=new"}, want: "etcd.yaml=new"},
@@ -51,6 +51,10 @@ func TestCopiesOfAManifest(t *testing.T) {
 			policy: ReadOtherNames, want: "etcd.yaml=new",
 			steps: []string{"etcd2.yaml=old", "etcd.yaml=old etcd2.yaml=old", restart, "etcd.yaml=new etcd2.yaml=old"},
 		},
+		"back while the agent is stopped": {
+			policy: ReadOtherNames, want: "etcd.yaml=new",
+			steps: []string{"etcd.yaml=new etcd2.yaml=old", "etcd2.yaml=old", stop, "etcd.yaml=new etcd2.yaml=old"},
+		},
 		"only manifests are read": {policy: ReportOtherNames, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd.yaml=new"},
 		"not a cluster's node":    {policy: IgnoreOtherNames, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd-old.yaml=old"},
 
@@ -61,7 +65,7 @@ func TestCopiesOfAManifest(t *testing.T) {
 			policy: ReadOtherNames, state: stateOf080, steps: []string{"etcd.yaml=old etcd.yaml.20270102=old"}, want: "etcd.yaml=old",
 		},
 		"an upgrade with an ignored edit": {
-			policy: ReadOtherNames, state: stateOf080, steps: []string{"etcd.yaml=new etcd.yaml.20270102=old"}, want: "etcd.yaml.20270102=old",
+			policy: ReadOtherNames, state: stateOf080, steps: []string{"etcd.yaml=new etcd.yaml.20270102=old", restart}, want: "etcd.yaml.20270102=old",
 		},
 		"an edit after that upgrade": {
 			policy: ReadOtherNames, state: stateOf080, want: "etcd.yaml=newer",
@@ -80,6 +84,10 @@ func TestCopiesOfAManifest(t *testing.T) {
 			var d *Dir
 			var files []string
 			for _, step := range test.steps {
+				if step == stop {
+					d = nil
+					continue
+				}
 				if d == nil || step == restart {
 					d = New(cfg)
 					testkit.Must(t, d.restore())

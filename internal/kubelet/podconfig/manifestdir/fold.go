@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -69,8 +71,8 @@ type state struct {
 	problems []manifest.Problem // the files' problems, which outlast a failed scan
 	set      Set                // derived from active and problems
 
-	scanned    bool                // the state results from a successful scan
-	duplicates []manifest.Document // the valid documents of that scan that are not active
+	// duplicates has the [versionOf] each valid document of the last scan that is not active. It is nil if they are unknown.
+	duplicates sets.Set[string]
 }
 
 // An entry is an active document.
@@ -116,7 +118,7 @@ func (s state) equal(o state) bool {
 // is missing.
 func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
 	r = r.withoutForeign(prev)
-	next := state{active: map[manifest.Key]entry{}, problems: slices.Concat(r.revision.Problems, r.unread), scanned: true}
+	next := state{active: map[manifest.Key]entry{}, problems: slices.Concat(r.revision.Problems, r.unread), duplicates: sets.New[string]()}
 	if r.failed != nil {
 		// The repository's revision is applied although the directory is unreadable, provided that the
 		// directory's documents are known.
@@ -199,7 +201,7 @@ func (s *state) choose(prev state, r scanResult) {
 		for _, d := range docs {
 			if d.File != winner.document.File || d.Line != winner.document.Line {
 				s.problems = append(s.problems, d.Duplicate(winner.document))
-				s.duplicates = append(s.duplicates, d)
+				s.duplicates.Insert(versionOf(d))
 			}
 		}
 

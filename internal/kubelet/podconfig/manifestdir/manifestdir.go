@@ -157,6 +157,7 @@ type Dir struct {
 	savedKustomizations kustomizeState      // the kustomizations in the state file
 	savedInvalid        []InvalidFile       // the invalid files in the state file
 	savedRejected       legacyedit.Rejected // the rejected files in the state file
+	savedDuplicates     []string            // the duplicates in the state file
 	burst               burst
 	waiters             []chan struct{} // of Rescan; sync closes them
 

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -24,6 +26,8 @@ type stateFile struct {
 	Invalid []InvalidFile `json:"invalid,omitempty"`
 	// Rejected is written only on a cluster's node.
 	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
+	// Duplicates is written only with [Config.PreferOriginals], and then even if it is empty.
+	Duplicates []string `json:"duplicates,omitzero"`
 }
 
 // rejected returns the files that stay rejected after an upgrade, or that may.
@@ -74,6 +78,10 @@ func (d *Dir) restore() error {
 	d.savedInvalid = saved.Invalid
 	d.scanner.restored = docs
 	d.scanner.kustomizations = saved.Kustomize
+	if saved.Duplicates != nil {
+		d.state.duplicates = sets.New(saved.Duplicates...)
+		d.savedDuplicates = saved.Duplicates
+	}
 	if d.cfg.ClusterNode != "" {
 		d.savedRejected = saved.rejected()
 		d.scanner.rejected = maps.Clone(d.savedRejected)
@@ -121,11 +129,16 @@ func (d *Dir) save() {
 	sameDocuments := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal)
 	invalid := d.state.moves()
 	sameFiles := slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal) && maps.Equal(d.savedRejected, d.scanner.rejected)
-	if sameDocuments && sameFiles && d.savedKustomizations.equal(d.scanner.kustomizations) {
+	var duplicates []string
+	if d.cfg.PreferOriginals && d.state.duplicates != nil {
+		duplicates = sets.List(d.state.duplicates)
+	}
+	sameDuplicates := (duplicates == nil) == (d.savedDuplicates == nil) && slices.Equal(duplicates, d.savedDuplicates)
+	if sameDocuments && sameFiles && sameDuplicates && d.savedKustomizations.equal(d.scanner.kustomizations) {
 		return
 	}
 
-	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations}
+	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations, Duplicates: duplicates}
 	if d.cfg.ClusterNode != "" {
 		s.Rejected = maps.Clone(d.scanner.rejected)
 	}
@@ -141,6 +154,7 @@ func (d *Dir) save() {
 	d.saved = slices.Clone(docs)
 	d.savedInvalid = invalid
 	d.savedRejected = s.Rejected
+	d.savedDuplicates = duplicates
 	d.savedKustomizations = s.Kustomize.clone()
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
