@@ -18,6 +18,6 @@ func (n *Node) writesReadOnlyMany() bool {
 		return true
 	}
 	n.log.Warn("ReadOnlyMany volumes stay read-only on this upgraded node, unlike on new nodes",
-		"remedy", "pass --read-only-many=writable to follow upstream, or --read-only-many=read-only to keep the protection")
+		"detail", "pass --read-only-many=writable to follow upstream, or --read-only-many=read-only to keep the protection")
 	return false
 }

@@ -13,10 +13,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	jobutil "k8s.io/kubernetes/pkg/controller/job/util"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // stopTimeout is how long the pods of a deleted workload may take to stop before that is a problem.
@@ -111,7 +111,7 @@ func (r *round) awaitsDocument(ctx context.Context, key manifest.Key, obj *objec
 	switch {
 	case kind == jobKind:
 		job, err := r.typed.BatchV1().Jobs(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
-		return err == nil && jobutil.IsJobFinished(job), err
+		return err == nil && workloads.Outcome(job) != nil, err
 	case isWorkload(kind), grantsAccess(kind), isToken(kind, obj):
 		return false, nil
 	case !writtenByOthers(kind, obj):

@@ -10,8 +10,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	jobutil "k8s.io/kubernetes/pkg/controller/job/util"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // The kinds of workloads.
@@ -122,7 +123,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 }
 
 func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
-	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: jobutil.IsJobFinished(job)}
+	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: workloads.Outcome(job) != nil}
 	w.collect(pods, job, func(*v1.Pod) bool { return true })
 	return w
 }

@@ -10,12 +10,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	deploymentutil "k8s.io/kubernetes/pkg/controller/deployment/util"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -295,7 +295,7 @@ func (r reader) isOutdated(ctx context.Context, w workloadFacts, pod *v1.Pod) (b
 		if !exists {
 			return err == nil, err // only the ReplicaSets of earlier templates are deleted
 		}
-		return !deploymentutil.EqualIgnoreHash(&set.Spec.Template, &obj.Spec.Template), nil
+		return !equality.Semantic.DeepEqual(withoutHash(set.Spec.Template), withoutHash(obj.Spec.Template)), nil
 	case *appsv1.StatefulSet:
 		if obj.Status.ObservedGeneration < obj.Generation {
 			// UpdateRevision is stale, and would make the new pod seem outdated.
@@ -307,6 +307,12 @@ func (r reader) isOutdated(ctx context.Context, w workloadFacts, pod *v1.Pod) (b
 	default:
 		return false, nil
 	}
+}
+
+func withoutHash(template v1.PodTemplateSpec) *v1.PodTemplateSpec {
+	clone := template.DeepCopy()
+	delete(clone.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
+	return clone
 }
 
 // preload spares the reader the requests for servers. It returns the servers in the API or in any application.

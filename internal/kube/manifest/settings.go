@@ -59,7 +59,6 @@ func ReadConfidentialSettings[T any](file string, data []byte) (Settings, []Prob
 }
 
 func readSettings[T any](d decoder, data []byte) (Settings, []Problem) {
-
 	var s Settings
 	file := d.file
 	data, err := textfile.DecodeConfig(data)
