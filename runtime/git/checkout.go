@@ -19,7 +19,7 @@ import (
 // The reasons for which a path is omitted.
 const (
 	omittedSubmodule = "it is a submodule, and submodules are not fetched"
-	omittedLFS       = "it is stored in Git LFS, which is not fetched" // package gitrepo knows this text
+	omittedLFS       = "it is stored in Git LFS, which is not fetched"
 	omittedLink      = "it is a symlink that leaves the repository"
 	omittedLoop      = "it is a symlink in a loop"
 )

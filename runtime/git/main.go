@@ -74,6 +74,8 @@ type result struct {
 	Rejected string
 	// Omitted maps the paths that were not written to the reason.
 	Omitted map[string]string
+	// InLFS are those among the omitted paths that are files in Git LFS.
+	InLFS []string
 	// RetryAfter is that header of a response that has failed the fetch.
 	RetryAfter string
 }
@@ -195,6 +197,11 @@ func fetch(ctx context.Context, req request, progress func()) (result, error) {
 		return res, err
 	}
 	res.Omitted, err = checkOut(objects, selected, req.Dir)
+	for name, reason := range res.Omitted {
+		if reason == omittedLFS {
+			res.InLFS = append(res.InLFS, name)
+		}
+	}
 	return res, err
 }
 

@@ -23,14 +23,13 @@ type Checkout struct {
 	Dir string
 	// Paths are the directories and files to read, relative to Dir.
 	Paths []string
-	// Omitted maps the paths of the commit that Dir lacks, such as submodules, to the reason.
+	// Omitted maps the paths of the commit that Dir lacks, such as submodules, to the reason. InLFS are the files in Git
+	// LFS among them.
 	Omitted map[string]string
+	InLFS   []string
 	// Previous is the revision that the commit would replace. Invalid files retain its documents.
 	Previous manifestdir.Revision
 }
-
-// omittedLFS is the reason that holdfast-git gives for a file in Git LFS.
-const omittedLFS = "it is stored in Git LFS, which is not fetched"
 
 // Read reads the paths as the manifest directory is read, with the parser and the functions of cfg. The file
 // names in the result begin with [manifestdir.RevisionPrefix]. A kustomization that refers to something
@@ -83,10 +82,11 @@ func (c Checkout) complete(cfg manifestdir.ReadConfig) manifestdir.ReadConfig {
 
 	// Unlike a submodule or a symlink, a file in LFS cannot be a directory of manifests.
 	cfg.Omitted = maps.Clone(c.Omitted)
-	maps.DeleteFunc(cfg.Omitted, func(name, reason string) bool {
-		base := filepath.Base(name)
-		return reason == omittedLFS && !manifest.IsManifest(base) && !manifestdir.IsKustomization(base) && base != manifestdir.IgnoreFile
-	})
+	for _, name := range c.InLFS {
+		if base := filepath.Base(name); !manifest.IsManifest(base) && !manifestdir.IsKustomization(base) && base != manifestdir.IgnoreFile {
+			delete(cfg.Omitted, name)
+		}
+	}
 
 	cfg.Bases = c.Previous.Bases
 	for _, d := range c.Previous.Documents {

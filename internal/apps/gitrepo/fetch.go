@@ -48,6 +48,7 @@ type (
 		Subject    string
 		Rejected   string
 		Omitted    map[string]string
+		InLFS      []string
 		RetryAfter string
 	}
 )

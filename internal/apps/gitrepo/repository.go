@@ -232,7 +232,7 @@ func (r *Repository) consider(fetched result, selection string, options pollOpti
 	}
 
 	settings := r.cfg.Settings
-	checkout := Checkout{Dir: r.cfg.CheckoutDir, Paths: settings.PathsOf(r.cfg.Node), Omitted: fetched.Omitted, Previous: r.state.revision(true)}
+	checkout := Checkout{Dir: r.cfg.CheckoutDir, Paths: settings.PathsOf(r.cfg.Node), Omitted: fetched.Omitted, InLFS: fetched.InLFS, Previous: r.state.revision(true)}
 	set, err := r.cfg.Check(checkout)
 	if err != nil {
 		return fmt.Errorf("read the commit %s: %w", short(fetched.Commit), err)
