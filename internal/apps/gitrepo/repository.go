@@ -66,9 +66,7 @@ func New(cfg Config) *Repository {
 }
 
 func (r *Repository) restore() {
-	applied, err := load(r.cfg.StateFile, r.cfg.Parser)
-	r.state.applied = applied
-	r.state.damage = err
+	r.state.applied, r.state.damage = load(r.cfg.StateFile, r.cfg.Parser)
 }
 
 func (r *Repository) publish() {

@@ -1,10 +1,6 @@
 package helmchart
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
-	"io"
 	"path"
 	"regexp"
 	"strings"
@@ -20,38 +16,12 @@ var archiveSuffix = regexp.MustCompile(`^($|[:@]|-v?\d+\.|\.tgz|\.tar\.gz)`)
 func (s *chartSpec) hasName(name string) bool {
 	if s.ChartContent != "" {
 		data, _ := s.archive() // the document has been checked
-		return nameInArchive(data) == name
+		text, _ := readChartFile(data)
+		var metadata chartMetadata
+		return yaml.Unmarshal(text, &metadata) == nil && metadata.Name == name
 	}
 	suffix, hasPrefix := strings.CutPrefix(path.Base(s.Chart), name)
 	return hasPrefix && archiveSuffix.MatchString(suffix)
-}
-
-// nameInArchive returns the name of a packaged chart, or "" if the archive is damaged.
-func nameInArchive(data []byte) string {
-	unpacked, err := gzip.NewReader(bytes.NewReader(data))
-	if err != nil {
-		return ""
-	}
-
-	files := tar.NewReader(io.LimitReader(unpacked, maxUnpacked))
-	for {
-		header, err := files.Next()
-		if err != nil {
-			return ""
-		}
-		if isChart, _ := path.Match("*/Chart.yaml", header.Name); !isChart {
-			continue
-		}
-		text, err := io.ReadAll(files)
-		if err != nil {
-			return ""
-		}
-		var metadata chartMetadata
-		if err := yaml.Unmarshal(text, &metadata); err != nil {
-			return ""
-		}
-		return metadata.Name
-	}
 }
 
 // chartMetadata is the content of a Chart.yaml.

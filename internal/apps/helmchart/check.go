@@ -105,7 +105,7 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 		const hint = "write the output of `base64 -w0 CHART.tgz`"
 		if data, err := s.archive(); err != nil {
 			c.report("spec.chartContent", "not base64", hint)
-		} else if err := checkArchive(data); errors.Is(err, errTooLarge) {
+		} else if _, err := readChartFile(data); errors.Is(err, errTooLarge) {
 			c.report("spec.chartContent", err.Error(), tooLargeHint)
 		} else if err != nil {
 			c.report("spec.chartContent", err.Error(), hint)
@@ -146,13 +146,14 @@ func (c *checker) url(field, text string) {
 	}
 }
 
-// checkArchive checks that data is a whole archive of a chart.
-func checkArchive(data []byte) error {
+// readChartFile checks that data is a whole archive of a chart, and returns the Chart.yaml of its top directory.
+func readChartFile(data []byte) ([]byte, error) {
 	unpacked, err := gzip.NewReader(bytes.NewReader(data))
 	if err != nil {
-		return errors.New("not a gzip archive")
+		return nil, errors.New("not a gzip archive")
 	}
 
+	var text []byte
 	found := false
 	limited := &io.LimitedReader{R: unpacked, N: maxUnpacked + 1}
 	files := tar.NewReader(limited)
@@ -160,16 +161,19 @@ func checkArchive(data []byte) error {
 		header, err := files.Next()
 		switch {
 		case limited.N == 0:
-			return errTooLarge
+			return nil, errTooLarge
 		case errors.Is(err, io.EOF) && found:
-			return nil
+			return text, nil
 		case errors.Is(err, io.EOF):
-			return errors.New("the archive has no Chart.yaml")
+			return nil, errors.New("the archive has no Chart.yaml")
 		case err != nil:
-			return fmt.Errorf("the archive is damaged: %w", err)
+			return nil, fmt.Errorf("the archive is damaged: %w", err)
 		}
 		if path.Base(header.Name) == "Chart.yaml" {
 			found = true
+		}
+		if isTop, _ := path.Match("*/Chart.yaml", header.Name); isTop && text == nil {
+			text, _ = io.ReadAll(files) // Next repeats the error
 		}
 	}
 }

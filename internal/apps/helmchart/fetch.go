@@ -1,6 +1,8 @@
 package helmchart
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -140,7 +142,8 @@ func (w *workspace) download(ctx context.Context, reference string, flags []stri
 	if err != nil {
 		return nil, err
 	}
-	return data, checkArchive(data) // a captive portal's page must not be cached
+	_, err = readChartFile(data) // a captive portal's page must not be cached
+	return data, err
 }
 
 // caFile returns the path of the CA certificates of the chart's source, or "" to use the host's.
@@ -158,22 +161,6 @@ func (o *operation) caFile(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	return o.write([]byte(certificates)), nil
-}
-
-// secretData returns the values of keys in the Secret that a field names.
-func (o *operation) secretData(ctx context.Context, field, name string, keys ...string) ([]string, error) {
-	secret, err := o.secret(ctx, name)
-	if err != nil {
-		return nil, referenceError(field, "Secret", o.chart.namespace(), name, err)
-	}
-	found := make([]string, len(keys))
-	for i, key := range keys {
-		found[i] = strings.TrimRight(string(secret.Data[key]), "\r\n")
-		if found[i] == "" {
-			return nil, &fieldError{field: field, message: fmt.Sprintf("Secret %s/%s has no key %q", secret.Namespace, name, key), hint: "add the key"}
-		}
-	}
-	return found, nil
 }
 
 // credentials are a password, a client certificate in PEM format, both or neither.
@@ -250,11 +237,15 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 	}
 
 	if name := o.chart.spec.DockerRegistrySecret.Name; name != "" {
-		data, err := o.secretData(ctx, field, name, corev1.DockerConfigJsonKey)
+		secret, err := o.secret(ctx, name)
 		if err != nil {
-			return nil, err
+			return nil, referenceError(field, "Secret", o.chart.namespace(), name, err)
 		}
-		if json.Unmarshal([]byte(data[0]), &config) != nil {
+		data := bytes.TrimRight(secret.Data[corev1.DockerConfigJsonKey], "\r\n")
+		if len(data) == 0 {
+			return nil, missingKeyError(field, secret.Namespace, name, corev1.DockerConfigJsonKey)
+		}
+		if json.Unmarshal(data, &config) != nil {
 			return nil, &fieldError{field: field, message: "Secret " + name + " is not a Docker configuration", hint: "create it with kubectl create secret docker-registry"}
 		}
 	}
@@ -270,11 +261,7 @@ func (c *Controller) trimCache(set chartSet) {
 
 	unused := map[string]time.Time{}
 	for _, file := range files {
-		since, isKnown := c.unusedSince[file.Name()]
-		if !isKnown {
-			since = time.Now()
-		}
-		unused[file.Name()] = since
+		unused[file.Name()] = cmp.Or(c.unusedSince[file.Name()], time.Now())
 	}
 
 	for _, ch := range set.charts {

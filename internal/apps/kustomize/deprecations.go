@@ -29,15 +29,10 @@ func (d *deprecations) report(path string, k *types.Kustomization) {
 	for _, warning := range warnings {
 		d.log.Warn("a kustomization has a deprecated field", "file", path, "detail", strings.TrimPrefix(warning, "# Warning: "))
 	}
-	if len(warnings) > 0 {
-		d.replaceStderr()
-	}
-}
-
-func (d *deprecations) replaceStderr() {
-	if d.null != nil {
+	if len(warnings) == 0 || d.null != nil {
 		return
 	}
+
 	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	if err != nil {
 		return // a stray warning is no reason to fail the build

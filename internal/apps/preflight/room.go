@@ -114,7 +114,8 @@ func repels(taint v1.Taint, pod *v1.Pod) bool {
 
 // needsExtraPod reports whether a new pod of a workload must start before any old pod stops.
 func (r *run) needsExtraPod(d manifest.Document) bool {
-	if _, existed := rollout.Find(r.Before, d.Key); !existed {
+	old, existed := rollout.Find(r.Before, d.Key)
+	if !existed {
 		return !slices.ContainsFunc(r.Removed(), func(old manifest.Document) bool { return rollout.IsServer(old.Key) && rollout.IsInTheWay(old) })
 	}
 	deployment, ok := d.Object.(*appsv1.Deployment)
@@ -122,7 +123,6 @@ func (r *run) needsExtraPod(d manifest.Document) bool {
 		return false
 	}
 	unavailable, _ := intstr.GetScaledValueFromIntOrPercent(deployment.Spec.Strategy.RollingUpdate.MaxUnavailable, int(rollout.ReplicasOf(d)), false)
-	old, _ := rollout.Find(r.Before, d.Key)
 	return unavailable == 0 && rollout.ReplicasOf(d) >= rollout.ReplicasOf(old)
 }
 

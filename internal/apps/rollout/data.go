@@ -48,8 +48,8 @@ func (e Edit) task() string {
 
 func changesCustomSpec(c manifest.Edit) bool {
 	before, wasCustom := c.Old.Object.(*unstructured.Unstructured)
-	after, IsCustom := c.New.Object.(*unstructured.Unstructured)
-	if !wasCustom || !IsCustom {
+	after, isCustom := c.New.Object.(*unstructured.Unstructured)
+	if !wasCustom || !isCustom {
 		return false
 	}
 	return !equality.Semantic.DeepEqual(before.Object["spec"], after.Object["spec"])
