@@ -99,6 +99,7 @@ type volumes interface {
 // statuses is the status manager, which computes a pod's status from an observation and sends it to
 // the API server. waits is keyed by container name.
 type statuses interface {
+	Get(uid types.UID) (v1.PodStatus, bool)
 	Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus
 	// ReportInterim reports an observation made during a sync, in which the sync itself may have caused
 	// containers to exit.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -162,9 +163,13 @@ func (s *Syncer) SyncTerminated(ctx context.Context, pod *v1.Pod, status *observ
 }
 
 // SyncRemains removes a terminated pod's dead containers and their logs. Unless the pod is being
-// deleted, the newest container of each name is retained for its log and exit code.
+// deleted, the newest container of each name is retained for its log and exit code. Of an evicted pod
+// only the logs are, because its containers' files may be the cause. A static pod may have to start again.
 func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
 	if pod.DeletionTimestamp == nil {
+		if last, _ := s.cfg.Statuses.Get(pod.UID); last.Reason == reason.Evicted && !staticpod.IsStatic(pod) {
+			return s.removeAll(ctx, status)
+		}
 		r := &run{s: s, pod: pod}
 		r.remove(ctx, planRemovals(status))
 		return nil

@@ -448,6 +448,24 @@ func TestStopsAPod(t *testing.T) {
 	}
 }
 
+func TestEvictedPodKeepsOnlyItsLogs(t *testing.T) {
+	w := newWorld(t, nil)
+	w.mustSync()
+	w.phase, w.why = v1.PodFailed, "Evicted"
+	if err := w.SyncTerminating(t.Context(), w.pod, w.inspect(), new(int64(1))); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.terminated(t.Context(), w.inspect()); err != nil {
+		t.Fatal(err)
+	}
+	if st := w.inspect(); len(st.Containers) != 0 {
+		t.Errorf("got the containers %+v, want none", st.Containers)
+	}
+	if _, err := os.Stat(w.root + "/logs/shop_web_u1"); err != nil {
+		t.Errorf("the log directory is gone: %v", err)
+	}
+}
+
 // TestKeepsOneDeadContainerOfEachName checks that only the last run remains readable for a
 // terminated pod that still exists in the API.
 func TestKeepsOneDeadContainerOfEachName(t *testing.T) {

@@ -164,6 +164,12 @@ func (s *worldStatuses) Report(_ *v1.Pod, _ *observed.Status, waits map[string]r
 	return v1.PodStatus{Phase: s.phase, Reason: s.why, Message: s.why, Conditions: s.conditions, ContainerStatuses: s.containers}
 }
 
+func (s *worldStatuses) Get(types.UID) (v1.PodStatus, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return v1.PodStatus{Phase: s.phase, Reason: s.why}, true
+}
+
 func (s *worldStatuses) ReportInterim(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) {
 	s.Report(pod, status, waits)
 }
