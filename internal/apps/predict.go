@@ -47,7 +47,8 @@ func SavedRecords(stateDir string, parser *manifest.Parser) (map[string]*revisio
 func Predict(ctx context.Context, checks *preflight.Checker, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
 	all := slices.Concat(desired, others)
 	in := newInput(manifestdir.Set{Documents: all}, true)
-	waits := []preflight.PortWait{{Released: checks.ReleasedPorts(rollout.Edit{Before: applied, After: desired})}}
+	whole := rollout.Edit{Before: applied, After: desired}
+	waits := []preflight.PortWait{{Released: checks.ReleasedPorts(whole)}}
 
 	var predictions []Prediction
 	var admitted []manifest.Document
@@ -65,7 +66,7 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 			continue
 		}
 
-		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted}
+		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted, Whole: whole}
 		r.History = predictedHistory(app, records[app.Name])
 		if r.First {
 			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)

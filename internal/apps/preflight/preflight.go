@@ -58,6 +58,8 @@ type Request struct {
 	Declared *writers.Declarations
 	// Admitted are the [Growing] servers of the edits that other applications are rolling out.
 	Admitted []manifest.Document
+	// Whole is set in a preview: the edits of all applications together.
+	Whole rollout.Edit
 	// PortWaits are the changes of other applications that wait only for ports.
 	PortWaits []PortWait
 

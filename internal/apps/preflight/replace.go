@@ -57,20 +57,40 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			r.hold(next.doc, "", "its pod would be stopped, and the API would reject the new pod: "+rejection, "adapt the workload, or change the policy that rejects it")
 		}
 	}
+
+	// The node would hold the edit only until the other edits have made room.
+	for _, d := range r.Whole.Removed() {
+		all = r.withForeign(all, d, 0)
+	}
+	growing := Growing(r.Whole)
+	for _, e := range r.Whole.Changed() {
+		if _, grows := rollout.Find(growing, e.New.Key); !grows {
+			all = r.withForeign(all, e.New, rollout.ReplicasOf(e.New))
+		}
+	}
 	if err := r.checkFit(ctx, all); err != nil || len(r.found.holds) > 0 || len(r.Admitted) == 0 {
 		return err
 	}
 
 	// The new pods must fit whether or not those of the admitted edits start.
 	for _, d := range r.Admitted {
-		next := r.replacementOf(d, rollout.ReplicasOf(d), false)
-		if next.replicas > 0 && !slices.ContainsFunc(all, func(other *replacement) bool { return other.doc.Key == d.Key }) {
-			next.pod, _ = newPod(d)
-			corev1.SetDefaults_Pod(next.pod)
-			all = append(all, next)
-		}
+		all = r.withForeign(all, d, rollout.ReplicasOf(d))
 	}
 	return r.checkFit(ctx, all)
+}
+
+// withForeign adds the replacement of d to all, if d is a server of another application that all lacks.
+func (r *run) withForeign(all []*replacement, d manifest.Document, replicas int32) []*replacement {
+	_, isOwn := rollout.Find(r.Before, d.Key)
+	if isOwn || !rollout.IsServer(d.Key) || slices.ContainsFunc(all, func(other *replacement) bool { return other.doc.Key == d.Key }) {
+		return all
+	}
+	next := r.replacementOf(d, replicas, false)
+	if next.replicas > 0 {
+		next.pod, _ = newPod(d)
+		corev1.SetDefaults_Pod(next.pod)
+	}
+	return append(all, next)
 }
 
 // Growing returns the servers that request more of some resource after an edit.
