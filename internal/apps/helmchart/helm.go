@@ -38,7 +38,7 @@ func FindHelm() (string, error) {
 	}
 	path := filepath.Join(dir, "helm")
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf(`the bundled runtime lacks Helm; reinstall Holdfast, or run "make runtime": %w`, err)
+		return "", fmt.Errorf("the bundled runtime lacks Helm; %s: %w", runtimehost.RuntimeRemedy(), err)
 	}
 	return path, nil
 }

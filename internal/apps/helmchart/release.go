@@ -116,7 +116,7 @@ func (c content) checkTypes(parser *manifest.Parser, ch *chart) error {
 				return &fieldError{
 					field:   "spec",
 					message: fmt.Sprintf("the chart renders %s with a value of the wrong type in %s", p.Object, p.Field),
-					hint:    `correct the chart's values; where a string is required, a number or a boolean needs quotes, as in "1000"`,
+					hint:    `correct the chart's values; a string such as "1000" needs quotes, and a quantity a unit such as Mi, not MB`,
 				}
 			}
 		}
