@@ -13,22 +13,28 @@ import (
 // Declarations returns the servers of the active revisions, or nil until they are known. It is safe for concurrent use.
 func (c *Controller) Declarations() *writers.Declarations { return c.declarations.Load() }
 
+// KeepsPlace reports whether a workload is stopped only to follow the remedy of a hold. It is safe for concurrent use.
+func (c *Controller) KeepsPlace(key workload.Key) bool {
+	declared := c.Declarations()
+	return declared != nil && declared.Workloads[key].KeepsPlace
+}
+
 // publishDeclarations must precede the application of a revision, so that its pods are judged by it.
 func (c *Controller) publishDeclarations() {
 	if !c.adopted {
 		return
 	}
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
-	declare := func(d manifest.Document, release types.NamespacedName, pending bool) {
+	declare := func(a *application, d manifest.Document, release types.NamespacedName, pending bool) {
 		if rollout.IsServer(d.Key) {
-			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
+			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending, KeepsPlace: a.keepsPlace}
 		}
 	}
 
 	for _, a := range c.sorted() {
 		for _, d := range a.documents() {
 			if c.cfg.Charts == nil || !helmchart.IsChart(d) {
-				declare(d, types.NamespacedName{}, rollout.IsServer(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
+				declare(a, d, types.NamespacedName{}, rollout.IsServer(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
 				continue
 			}
 
@@ -41,7 +47,7 @@ func (c *Controller) publishDeclarations() {
 				continue // the objects may be those of another version
 			}
 			for _, rendered := range status.Objects {
-				declare(rendered, release, false)
+				declare(a, rendered, release, false)
 			}
 		}
 	}

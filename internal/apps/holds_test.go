@@ -33,6 +33,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -141,6 +142,40 @@ func TestEditsOfOneCommit(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestDiffCountsTheRoomThatOtherEditsMake(t *testing.T) {
+	for cpu, want := range map[string]int{"200m": 0, "400m": 1} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t, "web")
+			got := n.try("diff", n.server("db", "cpu: 500m", "cpu: 1700m"), n.server("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
+			if strings.Count(got, "would not fit") != want {
+				t.Errorf("with %s for web: got %q, want %d held", cpu, got, want)
+			}
+		})
+	}
+}
+
+func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
+	for _, isHeld := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			db := workload.Key{Kind: "StatefulSet", Namespace: "default", Name: "db"}
+			if isHeld {
+				n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
+			}
+			testkit.Must(t, n.Stop(t.Context(), "db"))
+			time.Sleep(time.Hour)
+			if got := n.KeepsPlace(db); got != isHeld {
+				t.Errorf("held: %t: keeps its place while it is stopped: got %t", isHeld, got)
+			}
+			testkit.Must(t, n.Start(t.Context(), "db"))
+			time.Sleep(time.Minute)
+			if n.KeepsPlace(db) {
+				t.Errorf("held: %t: it still keeps its place after the start", isHeld)
+			}
+		})
 	}
 }
 

@@ -80,6 +80,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
+	a.keepsPlace = a.keepsPlace || (a.forward != nil && len(a.forward.result.problems) > 0)
 	a.setRun(stopping)
 	a.stop = attempt
 	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -76,11 +77,21 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 	return cmd
 }
 
-// warnOfFailingStart names the workloads of a target that would not start again after a stop.
+// warnOfFailingStart names the workloads of a target that would not start again after a stop, and those that
+// may take their place.
 func warnOfFailingStart(cmd *cobra.Command, r *control.Report, target objectname.Target) {
 	for _, p := range r.Warnings {
 		if p.Code == health.WouldNotRestart && slices.Contains(workloadsOf(target), p.Object) {
 			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s would not start again: %s\n  Remedy: %s\n", p.Object, p.Message, p.Hint)
+		}
+	}
+	if target.Application.State == appstatus.Held {
+		return // It keeps its place.
+	}
+	for _, p := range slices.Concat(r.Problems, r.Warnings) {
+		waitsForRoom := p.Code == health.PodUnschedulable && unschedulable.Parse(p.Message).Has(unschedulable.TooManyPods, unschedulable.Insufficient)
+		if waitsForRoom && !slices.Contains(workloadsOf(target), p.Object) {
+			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s waits for room, and may take the place that this stop frees.\n  Remedy: if the start does not fit then, stop %[1]s\n", p.Object)
 		}
 	}
 }

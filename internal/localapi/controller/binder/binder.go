@@ -33,6 +33,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller"
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	CheckClaim ClaimCheck
 	// AdmitPorts grants a pod its host ports. May be nil.
 	AdmitPorts PortAdmission
+	// KeepsPlace may be nil.
+	KeepsPlace PlaceKeeper
 	// Preemption lets a pod displace pods of lower priority. If it is off, the status of a pod that
 	// would displace others says so.
 	Preemption bool
@@ -62,6 +65,7 @@ type Binder struct {
 	log        *slog.Logger
 	gate       claimGate
 	admitPorts PortAdmission
+	keepsPlace PlaceKeeper
 	preemption bool
 
 	pods       corelisters.PodLister
@@ -95,9 +99,12 @@ func New(cfg Config) *Binder {
 	core := cfg.Informers.Core().V1()
 	storage := cfg.Informers.Storage().V1()
 	backoff := newRejectionBackoff()
+	if cfg.KeepsPlace == nil {
+		cfg.KeepsPlace = func(workload.Key) bool { return false }
+	}
 	return &Binder{
 		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},
-		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption, admitPorts: cfg.AdmitPorts,
+		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption, admitPorts: cfg.AdmitPorts, keepsPlace: cfg.KeepsPlace,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		namespaces: core.Namespaces().Lister(), classes: storage.StorageClasses().Lister(),

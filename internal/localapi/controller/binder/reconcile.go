@@ -56,7 +56,8 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	}
 
 	snap.shares = workload.Count(slices.Concat(snap.pods, pending))
-	b.places.update(snap.pods, terminatingWorkloads(pods), b.preempted, time.Now())
+	terminating := terminatingWorkloads(pods)
+	b.places.update(snap.pods, func(key workload.Key) bool { return terminating.Has(key) || b.keepsPlace(key) }, b.preempted, time.Now())
 	if len(pending) > 0 {
 		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key) })
 	}

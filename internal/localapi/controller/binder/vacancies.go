@@ -3,6 +3,7 @@ package binder
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -20,8 +21,11 @@ import (
 // vacancyTimeout is how long a vacancy lasts. A vacancy is the place of a workload's pod after that pod has ended.
 // Some controllers create the replacement only then, when a waiting pod would have taken the place. The time begins
 // once no pod of the workload is terminating: the strategy Recreate waits for the slowest pod, and a StatefulSet
-// until its pod has left the API.
+// until its pod has left the API. Nor does it begin while [Config.KeepsPlace] holds.
 const vacancyTimeout = 15 * time.Second
+
+// A PlaceKeeper reports whether a workload keeps its vacancies although it is deleted, because it will return.
+type PlaceKeeper func(workload.Key) bool
 
 // places remembers the pods on the node of the workloads that replace their pods.
 type places map[types.UID]place
@@ -29,18 +33,18 @@ type places map[types.UID]place
 type place struct {
 	pod         *corev1.Pod
 	vacantUntil time.Time // zero while the pod is on the node
-	// isExtended is set if a pod of the workload was terminating at the last update.
+	// isExtended is set if the vacancy's time had not begun at the last update.
 	isExtended bool
 }
 
 // update records the pods on the node, and the end of the others. A victim of preemption loses its place.
-// terminating are the workloads that have a terminating pod.
-func (p places) update(pods []*corev1.Pod, terminating sets.Set[workload.Key], preempted map[types.UID]bool, now time.Time) {
+// extends reports whether the time of a workload's vacancies must not begin yet.
+func (p places) update(pods []*corev1.Pod, extends func(workload.Key) bool, preempted map[types.UID]bool, now time.Time) {
 	for uid, last := range p {
 		if !last.isVacant() || last.isExtended {
 			last.vacantUntil = now.Add(vacancyTimeout)
 		}
-		last.isExtended = terminating.Has(workload.Of(last.pod))
+		last.isExtended = extends(workload.Of(last.pod))
 		p[uid] = last
 	}
 	for _, pod := range pods {
@@ -130,9 +134,12 @@ func (snap *snapshot) vacanciesAgainst(pod *corev1.Pod) []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
 }
 
-// desiredPods returns how many pods a workload asks for, or 1 if that is unknown. Workloads are needed too rarely
-// to be watched.
+// desiredPods returns how many pods a workload asks for, or 1 if that is unknown. One that keeps its place asks for
+// all that it had. Workloads are needed too rarely to be watched.
 func (b *Binder) desiredPods(ctx context.Context, key workload.Key) int {
+	if b.keepsPlace(key) {
+		return math.MaxInt
+	}
 	var object metav1.Object
 	var replicas *int32
 	var err error

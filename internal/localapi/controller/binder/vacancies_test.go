@@ -16,6 +16,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -174,6 +175,27 @@ func TestShortageIsDescribed(t *testing.T) {
 		const want = "0/1 nodes are available: 1 Insufficient cpu. cpu: 1500m requested, 700m of 2 free, ReplicaSet default/db has 1200m, ReplicaSet default/web has 100m."
 		if got := s.reported[extra[0].UID].text(); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestStoppedWorkloadKeepsItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStepper(t) // The workload is deleted.
+		keeps := true
+		s.keepsPlace = func(key workload.Key) bool { return keeps && key.Name == "db" }
+		extra := requesting("700m", waiting("extra", 1))
+		s.step(t, requesting("800m", onNode("db", 2)))
+
+		for range 3 {
+			if got, _ := s.step(t, extra); len(got) > 0 {
+				t.Fatalf("during the stop: got %q bound, want none", got)
+			}
+			time.Sleep(time.Hour)
+		}
+		keeps = false
+		if got, _ := s.step(t, extra); len(got) != 1 {
+			t.Errorf("after the workload's removal: got %q bound, want the waiting pod", got)
 		}
 	})
 }
