@@ -45,9 +45,14 @@ func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	if r.First {
 		return r
 	}
+	r.Works = a.Works()
 	r.Others = c.others(a, p)
 	for _, other := range c.sorted() {
-		if other != a && other.Phase == revision.OnTrial && !other.isSuspended() {
+		switch {
+		case other == a:
+		case other.keepsPlace:
+			r.Admitted = append(r.Admitted, other.objects...)
+		case other.Phase == revision.OnTrial && !other.isSuspended():
 			r.Admitted = append(r.Admitted, other.growing...)
 		}
 	}

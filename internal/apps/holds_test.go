@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -40,11 +41,10 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A hold's cause is in the edit, or in the node. The latter also holds the commands, unless it needs a serving pod.
+// A hold's cause is in the edit, or in the node. The latter also holds the commands.
 const (
 	withEdit    = "edit diff start"
 	everyCaller = "edit diff start restart paused update"
-	ifServing   = "edit diff restart paused update"
 )
 
 // TestEveryCallerHolds runs each hold of package preflight through each caller. The callers that a row names must
@@ -67,17 +67,17 @@ func TestEveryCallerHolds(t *testing.T) {
 		"a full store": {want: "accepts no new objects", callers: everyCaller, prepare: func(n *holdNode) {
 			n.checks.Shortage = func() *health.Problem { return &health.Problem{} }
 		}},
-		"admission": {want: "the API would reject the new pod", callers: ifServing, prepare: func(n *holdNode) {
+		"admission": {want: "the API would reject the new pod", callers: everyCaller, prepare: func(n *holdNode) {
 			n.checks.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, apierrors.NewBadRequest("no") }
 		}},
-		"capacity": {want: "would not fit", callers: ifServing, prepare: func(n *holdNode) {
+		"capacity": {want: "would not fit", callers: everyCaller, prepare: func(n *holdNode) {
 			n.serve(n.server("other", "cpu: 500m", "cpu: 1800m", "/data}", "/other}"))
 		}},
-		"another writer": {want: "the new pod would wait", callers: ifServing, prepare: func(n *holdNode) { n.serve(n.server("other")) }},
-		"a hostPath": {want: "films does not exist", callers: ifServing, prepare: func(n *holdNode) {
+		"another writer": {want: "the new pod would wait", callers: everyCaller, prepare: func(n *holdNode) { n.serve(n.server("other")) }},
+		"a hostPath": {want: "films does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, os.Rename(n.dir+"/films", n.dir+"/flims"))
 		}},
-		"a root image": {want: "has runAsNonRoot", callers: "edit restart paused update", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
+		"a root image": {want: "has runAsNonRoot", callers: "edit start restart paused update", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
 		"hidden data": {want: "would erase", callers: "edit diff update", prepare: func(n *holdNode) {
 			n.checks.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
 		}},
@@ -143,6 +143,41 @@ func TestEditsOfOneCommit(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestHoldOutlastsTheServingPod(t *testing.T) {
+	deletePod := func(n *holdNode) error {
+		return n.api.CoreV1().Pods("default").Delete(n.t.Context(), "db", metav1.DeleteOptions{})
+	}
+	for name, interrupt := range map[string]func(*holdNode) error{
+		"its deletion": deletePod,
+		"a restart":    func(n *holdNode) error { return errors.Join(n.Restart(n.t.Context(), "db"), deletePod(n)) },
+		"a stop":       func(n *holdNode) error { return errors.Join(n.Stop(n.t.Context(), "db"), n.Start(n.t.Context(), "db")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startHoldNode(t)
+				n.try("edit", n.server("db", "/films, type", "/flims, type"))
+				testkit.Must(t, interrupt(n))
+				time.Sleep(2 * maxBackoff)
+				if held := *n.held.Load(); len(held) != 1 {
+					t.Errorf("got %v and %+v, want the edit still held", held, n.Applications()[0])
+				}
+			})
+		})
+	}
+}
+
+func TestHeldEditTakesNoPlaceThatIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t, "web")
+		n.try("edit", n.server("db", "/films, type", "/flims, type"), n.server("web", "cpu: 500m", "cpu: 1800m", "image: db", "image: web"))
+		testkit.Must(t, n.Stop(t.Context(), "db"))
+		time.Sleep(2 * maxBackoff)
+		if web := n.Applications()[1]; web.Revision != 1 {
+			t.Errorf("got %+v, want the edit still held", web)
+		}
+	})
 }
 
 func TestDiffCountsTheRoomThatOtherEditsMake(t *testing.T) {

@@ -68,6 +68,7 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 
 		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted, Whole: whole}
 		r.History = predictedHistory(app, records[app.Name])
+		r.Works = records[app.Name].Works()
 		if r.First {
 			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)
 			if err != nil {

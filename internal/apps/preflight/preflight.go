@@ -53,10 +53,13 @@ type Request struct {
 	// First is set for an application's first revision, Inherited for an edit that was pending at an upgrade from
 	// 0.6.0 or earlier, and Preview if the caller wants [Findings.Warnings].
 	First, Inherited, Preview bool
+	// Works is set if the applied revision is good, even if its pods are being replaced or are stopped.
+	Works bool
 
 	// Declared are the servers of all applications before the edit.
 	Declared *writers.Declarations
-	// Admitted are the [Growing] servers of the edits that other applications are rolling out.
+	// Admitted are the [Growing] servers of the edits that other applications are rolling out, and the stopped ones
+	// that keep their place.
 	Admitted []manifest.Document
 	// Whole is set in a preview: the edits of all applications together.
 	Whole rollout.Edit

@@ -115,7 +115,7 @@ func (r *run) replacements() []*replacement {
 		// Helm deletes all objects that a chart no longer has.
 		if rollout.IsServer(d.Key) && (rollout.IsInTheWay(d) || len(r.Rendered) > 0) {
 			all = append(all, &replacement{doc: d, old: r.snapshot.PodsOf(d.Key)})
-			if r.snapshot.HasReadyPod(d.Key) {
+			if r.servingPods(d.Key) > 0 {
 				removedServing = append(removedServing, d)
 			}
 		}
@@ -160,9 +160,19 @@ func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) 
 		next.replicas = 0
 	}
 	if rollsOut && stopsFirst(d, replicas) {
-		next.required = min(next.replicas, rollout.CountReady(next.old))
+		next.required = min(next.replicas, r.servingPods(d.Key))
 	}
 	return next
+}
+
+// servingPods returns the number of a server's ready pods. A server of a revision that works has at least one, or else
+// a restart, a stop or a reboot would release a held edit.
+func (r *run) servingPods(key manifest.Key) int32 {
+	ready := rollout.CountReady(r.snapshot.PodsOf(key))
+	if old, existed := rollout.Find(r.Before, key); existed && r.Works && !r.Restart && rollout.ReplicasOf(old) > 0 {
+		return max(ready, 1)
+	}
+	return ready
 }
 
 // isRenamed reports whether an added server continues a removed one, because it has its name or one of its images.
