@@ -400,6 +400,9 @@ func (a *application) view(f revision.Facts) control.Application {
 			view.Message = "the change waits until its images have been pulled"
 		}
 		view.Pending = true
+	case state == revision.OnTrial && a.progress.Rejection != nil:
+		view.Message = a.progress.Rejection.Message
+		view.Pending = true
 	case state == revision.Checking, state == revision.OnTrial, state == revision.RollingBack:
 		view.Pending = true
 	}

@@ -45,6 +45,16 @@ func TestPlaceOfARequestedRollback(t *testing.T) {
 	}
 }
 
+func TestTrialNamesItsRejection(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	a := c.apps["web"]
+	a.progress.Rejection = &rollout.Failure{Message: "Helm has failed"}
+	if got := a.view(c.facts(a)); !got.Pending || got.Message != "Helm has failed" {
+		t.Errorf("got %+v, want a pending application with the message of its rejection", got)
+	}
+}
+
 // The severity must not depend on whether the owner was quicker than the trial.
 func TestRequestedRollbackIsAnErrorOnlyAfterAFailure(t *testing.T) {
 	fail := func(a *application) {
