@@ -43,7 +43,7 @@ type application struct {
 	growing []manifest.Document
 	// lastHold is what held the pending edit when the application was suspended, which ends its checks.
 	lastHold hold
-	// keepsPlace is set from a stop during a hold, as for a move, until the workloads exist again.
+	// keepsPlace is set from a stop during a hold, as for a move; see reviewPlace.
 	keepsPlace bool
 	// request is the update or restart that a command waits for, or nil.
 	request *request

@@ -214,6 +214,19 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 	}
 }
 
+func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
+		testkit.Must(t, n.Stop(t.Context(), "db"))
+		n.write(n.server("db"))
+		synctest.Wait()
+		if n.KeepsPlace(workload.Key{Kind: "StatefulSet", Namespace: "default", Name: "db"}) {
+			t.Error("it still keeps its place")
+		}
+	})
+}
+
 // A holdNode is a real Controller on a node with two CPUs. Its applier only deletes, so pods stay as they are.
 type holdNode struct {
 	*Controller

@@ -22,7 +22,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
-	a.keepsPlace = a.keepsPlace && (a.run != following || a.progress.Applying || a.frozen)
+	a.reviewPlace()
 	c.reviewLeftBehind(ctx, a)
 	a.reviewAwaitedStores(c.facts(a))
 	a.reviewRequest()

@@ -126,6 +126,14 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 	})
 }
 
+// reviewPlace ends the reservation of a stop once the workloads exist again, or the held edit is undone.
+func (a *application) reviewPlace() {
+	isBack := a.run == following && !a.progress.Applying && !a.frozen
+	if a.keepsPlace && (isBack || (a.run == stopped && a.runsSource())) {
+		a.keepsPlace = false
+	}
+}
+
 // cancelStop ends a stop that is in progress, which leaves the application paused.
 func (a *application) cancelStop() {
 	if a.stop != nil {

@@ -139,13 +139,13 @@ func TestStopWarnsOfAFailingStart(t *testing.T) {
 
 func TestStopWarnsOfAPodThatWaitsForRoom(t *testing.T) {
 	waiting := health.Problem{Code: health.PodUnschedulable, Object: health.ParseObject("Deployment default/extra"), Message: "0/1 nodes are available: 1 Insufficient cpu."}
-	for state, want := range map[string]bool{appstatus.Good: true, appstatus.Held: false} {
+	for state, want := range map[string]string{appstatus.Good: "may take the place", appstatus.Held: "this stop frees none"} {
 		var out strings.Builder
 		cmd := newStop(&global{})
 		cmd.SetErr(&out)
-		warnOfFailingStart(cmd, &control.Report{Problems: []health.Problem{waiting}}, objectname.Target{Application: &control.Application{Name: "db", State: state}})
-		if strings.Contains(out.String(), "Deployment default/extra waits for room") != want {
-			t.Errorf("%s: got %q, want a warning: %t", state, &out, want)
+		warnOfWaitingPods(cmd, &control.Report{Problems: []health.Problem{waiting}}, objectname.Target{Application: &control.Application{Name: "db", State: state}})
+		if !strings.Contains(out.String(), "Deployment default/extra waits for room, and "+want) {
+			t.Errorf("%s: got %q, want %q", state, &out, want)
 		}
 	}
 }

@@ -54,6 +54,7 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			if report, err := client.Report(ctx); err == nil {
 				jobs = runningJobs(report, target)
 				warnOfFailingStart(cmd, report, target)
+				warnOfWaitingPods(cmd, report, target)
 				if err := announceErasure(cmd, report, target, yes); err != nil {
 					return err
 				}
@@ -77,22 +78,27 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 	return cmd
 }
 
-// warnOfFailingStart names the workloads of a target that would not start again after a stop, and those that
-// may take their place.
+// warnOfFailingStart names the workloads of a target that would not start again after a stop.
 func warnOfFailingStart(cmd *cobra.Command, r *control.Report, target objectname.Target) {
 	for _, p := range r.Warnings {
 		if p.Code == health.WouldNotRestart && slices.Contains(workloadsOf(target), p.Object) {
 			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s would not start again: %s\n  Remedy: %s\n", p.Object, p.Message, p.Hint)
 		}
 	}
-	if target.Application.State == appstatus.Held {
-		return // It keeps its place.
-	}
+}
+
+// warnOfWaitingPods says what a stop means for the workloads that wait for room.
+func warnOfWaitingPods(cmd *cobra.Command, r *control.Report, target objectname.Target) {
 	for _, p := range slices.Concat(r.Problems, r.Warnings) {
 		waitsForRoom := p.Code == health.PodUnschedulable && unschedulable.Parse(p.Message).Has(unschedulable.TooManyPods, unschedulable.Insufficient)
-		if waitsForRoom && !slices.Contains(workloadsOf(target), p.Object) {
-			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s waits for room, and may take the place that this stop frees.\n  Remedy: if the start does not fit then, stop %[1]s\n", p.Object)
+		if !waitsForRoom || target.Application.Stopped || slices.Contains(workloadsOf(target), p.Object) {
+			continue
 		}
+		outcome, remedy := "may take the place that this stop frees", "if a later start does not fit, stop that workload first"
+		if target.Application.State == appstatus.Held {
+			outcome, remedy = "this stop frees none, because an edit is held", "to free the place, undo the edit"
+		}
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s waits for room, and %s.\n  Remedy: %s\n", p.Object, outcome, remedy)
 	}
 }
 
