@@ -142,7 +142,7 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 
 // reference returns the page that lists the fields of the document.
 func (c *checker) reference() string {
-	if documented, ok := reflect.Zero(c.root).Interface().(Documented); ok {
+	if documented, ok := reflect.TypeAssert[Documented](reflect.Zero(c.root)); ok {
 		return documented.Reference()
 	}
 	return "the API reference"

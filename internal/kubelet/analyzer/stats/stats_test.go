@@ -285,7 +285,7 @@ func TestCadvisor(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		got = get()
-		for text, want := range map[string]bool{`id="/pods/podu"`: false, "network": false, `id="/pods/podu/new"`: true, `cpu="total"} 7 `: true} {
+		for text, want := range map[string]bool{`id="/pods/podu"`: false, "network": false, `id="/pods/podu/new"`: true, `cpu="total"} 7`: true} {
 			if strings.Contains(got, text) != want {
 				t.Errorf("with a broken group and network, want %q in the metrics: %t; got:\n%s", text, want, got)
 			}

@@ -161,7 +161,7 @@ func TestKeys(t *testing.T) {
 	if got, want := all["token"], token("default", "a", nothing); got != want {
 		t.Errorf("the same request again: got the key %v, want %v", got, want)
 	}
-	owners := map[string]string{"token": string(all["token"].Owner()), "pod": string(all["pod"].Owner()), "secret": string(secret.Owner())}
+	owners := map[string]string{"token": all["token"].Owner(), "pod": all["pod"].Owner(), "secret": secret.Owner()}
 	if diff := cmp.Diff(map[string]string{"token": "u1", "pod": "u1", "secret": ""}, owners); diff != "" {
 		t.Errorf("owners (-want +got):\n%s", diff)
 	}
