@@ -96,6 +96,8 @@ func testSecretsOfCharts(t *testing.T) {
 	upgrades := map[string]string{"client": `serverSide: "false"`, "server": `serverSide: "true"`}
 	for name, method := range upgrades {
 		n.write(name+".yaml", n.chartWithPassword(name, "hunter2", unquotedSecret, method))
+		// Only an upgrade is checked, so this number reaches the API, whose error may quote the Secret.
+		n.write("new-"+name+".yaml", n.chartWithPassword("new-"+name, "hunter2", unquotedSecret, method, "values: {pin: 1234}", "backOffLimit: 0"))
 	}
 
 	for name, c := range installations {
@@ -107,7 +109,8 @@ func testSecretsOfCharts(t *testing.T) {
 		n.write(name+".yaml", n.chartWithPassword(name, "hunter2", unquotedSecret, method, "values: {pin: 1234}"))
 	}
 	for name := range upgrades {
-		n.awaitState(name, "RolledBack", "the upgrade failed")
+		n.awaitOutput("status new-"+name+" -o json", "the installation failed")
+		n.awaitState(name, "Held", "a value of the wrong type")
 		outputs["history "+name] = n.holdfast("history", name, "-o", "json")
 	}
 	n.wantNoSecret(outputs)
