@@ -154,17 +154,22 @@ func TestHoldOutlastsTheServingPod(t *testing.T) {
 		"a restart":    func(n *holdNode) error { return errors.Join(n.Restart(n.t.Context(), "db"), deletePod(n)) },
 		"a stop":       func(n *holdNode) error { return errors.Join(n.Stop(n.t.Context(), "db"), n.Start(n.t.Context(), "db")) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				n := startHoldNode(t)
-				n.try("edit", n.server("db", "/films, type", "/flims, type"))
-				testkit.Must(t, interrupt(n))
-				time.Sleep(2 * maxBackoff)
-				if held := *n.held.Load(); len(held) != 1 {
-					t.Errorf("got %v and %+v, want the edit still held", held, n.Applications()[0])
-				}
+		for _, isOnTrial := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/on trial=%t", name, isOnTrial), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := startHoldNode(t)
+					if isOnTrial {
+						n.try("edit", n.server("db", "value: first", "value: second"))
+					}
+					n.try("edit", n.server("db", "/films, type", "/flims, type"))
+					testkit.Must(t, interrupt(n))
+					time.Sleep(2 * maxBackoff)
+					if held := *n.held.Load(); len(held) != 1 {
+						t.Errorf("got %v and %+v, want the edit still held", held, n.Applications()[0])
+					}
+				})
 			})
-		})
+		}
 	}
 }
 
@@ -212,6 +217,19 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		db := n.server("db")
+		n.Update(manifestdir.Set{Documents: []manifest.Document{db}, Invalid: []manifestdir.InvalidFile{{File: db.File, Retains: []manifest.Key{db.Key}}}}, true)
+		testkit.Must(t, n.Stop(t.Context(), "db"))
+		time.Sleep(time.Minute)
+		if !n.KeepsPlace(rollout.WorkloadKey(db.Key)) {
+			t.Errorf("%+v does not keep its place", n.Applications()[0])
+		}
+	})
 }
 
 func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {

@@ -22,7 +22,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
-	a.reviewPlace()
+	c.reviewPlace(a)
 	c.reviewLeftBehind(ctx, a)
 	a.reviewAwaitedStores(c.facts(a))
 	a.reviewRequest()

@@ -80,7 +80,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
-	a.keepsPlace = a.keepsPlace || (a.forward != nil && len(a.forward.result.problems) > 0)
+	a.keepsPlace = a.keepsPlace || c.facts(a).Invalid || (a.forward != nil && len(a.forward.result.problems) > 0)
 	a.setRun(stopping)
 	a.stop = attempt
 	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
@@ -127,9 +127,9 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 }
 
 // reviewPlace ends the reservation of a stop once the workloads exist again, or the held edit is undone.
-func (a *application) reviewPlace() {
+func (c *Controller) reviewPlace(a *application) {
 	isBack := a.run == following && !a.progress.Applying && !a.frozen
-	if a.keepsPlace && (isBack || (a.run == stopped && a.runsSource())) {
+	if a.keepsPlace && (isBack || (a.run == stopped && a.runsSource() && !c.facts(a).Invalid)) {
 		a.keepsPlace = false
 	}
 }

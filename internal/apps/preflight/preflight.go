@@ -53,7 +53,7 @@ type Request struct {
 	// First is set for an application's first revision, Inherited for an edit that was pending at an upgrade from
 	// 0.6.0 or earlier, and Preview if the caller wants [Findings.Warnings].
 	First, Inherited, Preview bool
-	// Works is set if the applied revision is good, even if its pods are being replaced or are stopped.
+	// Works is set if the applied revision is taken to work, even if its pods are being replaced or are stopped.
 	Works bool
 
 	// Declared are the servers of all applications before the edit.

@@ -180,9 +180,9 @@ func (r *Record) IsRestarting() bool {
 	return r.Fallback != nil && r.Fallback.Number == r.Active.Number
 }
 
-// Works reports whether the active revision is good, or was until a restart that has not failed. r may be nil.
+// Works reports whether the active revision is good, or follows a good one and has not failed. r may be nil.
 func (r *Record) Works() bool {
-	return r != nil && (r.Phase == Good || (r.Phase == OnTrial && r.IsRestarting()))
+	return r != nil && (r.Phase == Good || (r.Phase == OnTrial && r.Fallback != nil))
 }
 
 // IsEquivalent reports whether another revision has the documents and images of the active one, which is good. A
