@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -151,8 +150,14 @@ func TestHoldOutlastsTheServingPod(t *testing.T) {
 	}
 	for name, interrupt := range map[string]func(*holdNode) error{
 		"its deletion": deletePod,
-		"a restart":    func(n *holdNode) error { return errors.Join(n.Restart(n.t.Context(), "db"), deletePod(n)) },
-		"a stop":       func(n *holdNode) error { return errors.Join(n.Stop(n.t.Context(), "db"), n.Start(n.t.Context(), "db")) },
+		"a restart": func(n *holdNode) error {
+			testkit.Must(n.t, n.Restart(n.t.Context(), "db"))
+			return deletePod(n)
+		},
+		"a stop": func(n *holdNode) error {
+			testkit.Must(n.t, n.Stop(n.t.Context(), "db"))
+			return n.Start(n.t.Context(), "db")
+		},
 	} {
 		for _, isOnTrial := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/on trial=%t", name, isOnTrial), func(t *testing.T) {
