@@ -43,8 +43,6 @@ type application struct {
 	growing []manifest.Document
 	// lastHold is what held the pending edit when the application was suspended, which ends its checks.
 	lastHold hold
-	// keepsPlace is set from a stop during a hold, as for a move; see reviewPlace.
-	keepsPlace bool
 	// request is the update or restart that a command waits for, or nil.
 	request *request
 	// repulled has the "kubectl rollout restart" of each workload that is not in a revision yet.

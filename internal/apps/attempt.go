@@ -50,7 +50,7 @@ func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	for _, other := range c.sorted() {
 		switch {
 		case other == a:
-		case other.keepsPlace:
+		case len(other.KeptPlaces) > 0:
 			r.Admitted = append(r.Admitted, other.objects...)
 		case other.Phase == revision.OnTrial && !other.isSuspended():
 			r.Admitted = append(r.Admitted, other.growing...)

@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
@@ -103,6 +104,8 @@ type Controller struct {
 	running sync.WaitGroup
 
 	declarations atomic.Pointer[writers.Declarations]
+	places       atomic.Pointer[workload.Places]
+	loaded       chan struct{} // closed once places is set
 
 	reported atomic.Pointer[chan struct{}] // closed and replaced after each update of views
 
@@ -164,6 +167,7 @@ func New(cfg Config) *Controller {
 		cfg:     cfg,
 		wake:    notify.NewSignal(),
 		calls:   make(chan call),
+		loaded:  make(chan struct{}),
 		apps:    map[string]*application{},
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
@@ -190,6 +194,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	c.publishPins()
 	c.publishDeclarations()
+	c.publishPlaces()
+	close(c.loaded)
 
 	var chartsReconciled, valuesChanged <-chan struct{}
 	if c.cfg.Charts != nil {

@@ -13,12 +13,6 @@ import (
 // Declarations returns the servers of the active revisions, or nil until they are known. It is safe for concurrent use.
 func (c *Controller) Declarations() *writers.Declarations { return c.declarations.Load() }
 
-// KeepsPlace reports whether a workload is stopped only to follow the remedy of a hold. It is safe for concurrent use.
-func (c *Controller) KeepsPlace(key workload.Key) bool {
-	declared := c.Declarations()
-	return declared != nil && declared.Workloads[key].KeepsPlace
-}
-
 // publishDeclarations must precede the application of a revision, so that its pods are judged by it.
 func (c *Controller) publishDeclarations() {
 	if !c.adopted {
@@ -27,7 +21,7 @@ func (c *Controller) publishDeclarations() {
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
 	declare := func(a *application, d manifest.Document, release types.NamespacedName, pending bool) {
 		if rollout.IsServer(d.Key) {
-			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending, KeepsPlace: a.keepsPlace}
+			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
 		}
 	}
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -206,22 +207,41 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 	for _, isHeld := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := startHoldNode(t)
-			db := workload.Key{Kind: "StatefulSet", Namespace: "default", Name: "db"}
 			if isHeld {
 				n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
 			}
 			testkit.Must(t, n.Stop(t.Context(), "db"))
 			time.Sleep(time.Hour)
-			if got := n.KeepsPlace(db); got != isHeld {
+			if got := n.keepsPlace("db"); got != isHeld {
 				t.Errorf("held: %t: keeps its place while it is stopped: got %t", isHeld, got)
 			}
 			testkit.Must(t, n.Start(t.Context(), "db"))
 			time.Sleep(time.Minute)
-			if n.KeepsPlace(db) {
+			if n.keepsPlace("db") {
 				t.Errorf("held: %t: it still keeps its place after the start", isHeld)
 			}
 		})
 	}
+}
+
+func TestKeptPlaceOutlastsTheAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		edited := n.server("db", "cpu: 500m", "cpu: 3")
+		n.try("edit", edited)
+		testkit.Must(t, n.Stop(t.Context(), "db"))
+
+		n.stopAgent()
+		n.startAgent(n.cfg)
+		if !n.keepsPlace("db") {
+			t.Error("the place is free before the files have been read")
+		}
+		n.write(edited)
+		time.Sleep(time.Hour)
+		if !n.keepsPlace("db") {
+			t.Error("the place is free after the files have been read")
+		}
+	})
 }
 
 func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
@@ -231,7 +251,7 @@ func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
 		n.Update(manifestdir.Set{Documents: []manifest.Document{db}, Invalid: []manifestdir.InvalidFile{{File: db.File, Retains: []manifest.Key{db.Key}}}}, true)
 		testkit.Must(t, n.Stop(t.Context(), "db"))
 		time.Sleep(time.Minute)
-		if !n.KeepsPlace(rollout.WorkloadKey(db.Key)) {
+		if !n.keepsPlace("db") {
 			t.Errorf("%+v does not keep its place", n.Applications()[0])
 		}
 	})
@@ -244,7 +264,7 @@ func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {
 		testkit.Must(t, n.Stop(t.Context(), "db"))
 		n.write(n.server("db"))
 		synctest.Wait()
-		if n.KeepsPlace(workload.Key{Kind: "StatefulSet", Namespace: "default", Name: "db"}) {
+		if n.keepsPlace("db") {
 			t.Error("it still keeps its place")
 		}
 	})
@@ -258,9 +278,10 @@ type holdNode struct {
 	api    *fake.Clientset
 	checks *preflight.Checker
 	// build is what the registry has for any tag.
-	build  atomic.Int32
-	isRoot atomic.Bool
-	held   atomic.Pointer[[]manifest.Problem]
+	build     atomic.Int32
+	isRoot    atomic.Bool
+	held      atomic.Pointer[[]manifest.Problem]
+	stopAgent func()
 }
 
 // startHoldNode returns a node on which the application db and some others are good.
@@ -278,16 +299,13 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 	n.checks = &preflight.Checker{Cluster: cluster, Data: &datacheck.Checker{Cluster: cluster}, DryRun: n.dryRun, OneWriter: func() bool { return true }}
 	n.checks.LocalImage = holdImages{n: n}.LocalImage
 	log := slog.New(slog.DiscardHandler)
-	n.Controller = New(Config{
+	n.startAgent(Config{
 		Cluster: cluster, Checks: n.checks, Applier: holdApplier{n: n}, Parser: apikinds.NewParser(), Log: log,
 		Pins:     pinning.New(pinning.Config{Enabled: true, Kubelet: holdImages{n: n}, Pods: n.api.CoreV1(), Log: log}),
 		Metadata: metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()),
 		StateDir: n.dir, AppliedFile: n.dir + "/applied.json",
 		Report: func(held []manifest.Problem, _ []health.Problem) { n.held.Store(&held) },
 	})
-	done := make(chan error)
-	go func() { done <- n.Run(t.Context()) }()
-	t.Cleanup(func() { testkit.Must(t, <-done) })
 
 	docs := []manifest.Document{n.server("db")}
 	for _, name := range others {
@@ -302,6 +320,26 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 		}
 	}
 	return n
+}
+
+func (n *holdNode) startAgent(cfg Config) {
+	c := New(cfg)
+	n.Controller = c
+	ctx, cancel := context.WithCancel(n.t.Context())
+	done := make(chan error)
+	go func() { done <- c.Run(ctx) }()
+	n.stopAgent = sync.OnceFunc(func() {
+		cancel()
+		testkit.Must(n.t, <-done)
+	})
+	n.t.Cleanup(n.stopAgent)
+}
+
+func (n *holdNode) keepsPlace(name string) bool {
+	n.t.Helper()
+	places, err := n.KeptPlaces(n.t.Context())
+	testkit.Must(n.t, err)
+	return places.Count(workload.Key{Kind: "StatefulSet", Namespace: "default", Name: name}) > 0
 }
 
 // server returns a StatefulSet in a file of its name, after replacements in its text.

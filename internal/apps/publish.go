@@ -26,6 +26,7 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	}
 
 	c.reservePorts(apps)
+	c.publishPlaces()
 	c.publishPins() // before any pod of a new revision can exist
 	c.publishDeclarations()
 	c.cfg.Applier.Update(desired)

@@ -22,7 +22,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		return err
 	}
 
-	c.reviewPlace(a)
+	c.reviewPlaces(a)
 	c.reviewLeftBehind(ctx, a)
 	a.reviewAwaitedStores(c.facts(a))
 	a.reviewRequest()

@@ -73,14 +73,19 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	if err := c.cfg.Checks.CheckStop(ctx, selected(a.objects)); err != nil {
 		return err
 	}
+	places, err := c.placesToKeep(ctx, a, selected(a.objects))
+	if err != nil {
+		return err
+	}
+	a.KeptPlaces = places
 	a.noteDataRisk()
 	if err := c.save(); err != nil {
 		return err
 	}
+	c.publishPlaces()
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
-	a.keepsPlace = a.keepsPlace || c.facts(a).Invalid || (a.forward != nil && len(a.forward.result.problems) > 0)
 	a.setRun(stopping)
 	a.stop = attempt
 	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
@@ -124,14 +129,6 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
 		r.StoppedData = sets.List(sets.New(r.StoppedData...).Insert(data...))
 	})
-}
-
-// reviewPlace ends the reservation of a stop once the workloads exist again, or the held edit is undone.
-func (c *Controller) reviewPlace(a *application) {
-	isBack := a.run == following && !a.progress.Applying && !a.frozen
-	if a.keepsPlace && (isBack || (a.run == stopped && a.runsSource() && !c.facts(a).Invalid)) {
-		a.keepsPlace = false
-	}
 }
 
 // cancelStop ends a stop that is in progress, which leaves the application paused.

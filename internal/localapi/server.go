@@ -150,7 +150,7 @@ type Server struct {
 	// Set by ConnectProvisioner, ConnectPorts and ConnectApplications; may be nil.
 	checkClaim binder.ClaimCheck
 	admitPorts binder.PortAdmission
-	keepsPlace binder.PlaceKeeper
+	keptPlaces binder.PlaceKeeper
 
 	cfg       Config
 	log       *slog.Logger
@@ -314,7 +314,7 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 			return s.components.clientConfig(a.loopback, program, username)
 		},
 		REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
-		Usage: a, Preemption: s.cfg.Preemption, AdmitPorts: s.admitPorts, KeepsPlace: s.keepsPlace,
+		Usage: a, Preemption: s.cfg.Preemption, AdmitPorts: s.admitPorts, KeptPlaces: s.keptPlaces,
 		Node: s.cfg.NodeName, StaticPods: s.staticPods, CheckClaim: s.checkClaim, CA: s.pki, TokenKey: s.tokens.key, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
@@ -367,4 +367,4 @@ func (s *Server) ConnectProvisioner(check binder.ClaimCheck) { s.checkClaim = ch
 func (s *Server) ConnectPorts(admit binder.PortAdmission) { s.admitPorts = admit }
 
 // ConnectApplications sets what keeps the place of a stopped workload. It must be called before Run.
-func (s *Server) ConnectApplications(keeps binder.PlaceKeeper) { s.keepsPlace = keeps }
+func (s *Server) ConnectApplications(keeps binder.PlaceKeeper) { s.keptPlaces = keeps }

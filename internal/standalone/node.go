@@ -93,7 +93,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.runtime, n.services, n.kubelet.Kubelet, pins, n.hostPorts); err != nil {
 		return nil, err
 	}
-	n.api.ConnectApplications(n.sources.apps.KeepsPlace)
+	n.api.ConnectApplications(n.sources.apps.KeptPlaces)
 	if err := n.sources.connectWriters(n.api); err != nil {
 		return nil, err
 	}

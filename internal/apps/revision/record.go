@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -61,6 +62,8 @@ type Record struct {
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// KeptPlaces are those of the pods that a stop has ended while an edit was held. Other pods cannot take them.
+	KeptPlaces workload.Places `json:"keptPlaces,omitempty"`
 	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback or a
 	// finished move has left; see [datacheck.History.Awaited].
 	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`

@@ -37,8 +37,6 @@ type Declaration struct {
 	Release types.NamespacedName
 	// Pending is set until the document has been applied to the API.
 	Pending bool
-	// KeepsPlace is set if other pods must not take the resources of the server while it is stopped.
-	KeepsPlace bool
 }
 
 // Releases reads Helm's records of releases. [helmchart.Controller] describes the methods.

@@ -24,7 +24,7 @@ type Shares map[Key]Share
 func Count(pods []*v1.Pod) Shares {
 	shares := Shares{}
 	for _, pod := range pods {
-		if pod.DeletionTimestamp != nil || pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
+		if !isActive(pod) {
 			continue
 		}
 		key := Of(pod)
@@ -37,6 +37,10 @@ func Count(pods []*v1.Pod) Shares {
 		shares[key] = s
 	}
 	return shares
+}
+
+func isActive(pod *v1.Pod) bool {
+	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
 }
 
 // Oversized returns the workload with the most pods among those that cannot fit the node: most of its pods

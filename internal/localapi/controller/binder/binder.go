@@ -49,8 +49,8 @@ type Config struct {
 	CheckClaim ClaimCheck
 	// AdmitPorts grants a pod its host ports. May be nil.
 	AdmitPorts PortAdmission
-	// KeepsPlace may be nil.
-	KeepsPlace PlaceKeeper
+	// KeptPlaces may be nil.
+	KeptPlaces PlaceKeeper
 	// Preemption lets a pod displace pods of lower priority. If it is off, the status of a pod that
 	// would displace others says so.
 	Preemption bool
@@ -65,7 +65,7 @@ type Binder struct {
 	log        *slog.Logger
 	gate       claimGate
 	admitPorts PortAdmission
-	keepsPlace PlaceKeeper
+	keptPlaces PlaceKeeper
 	preemption bool
 
 	pods       corelisters.PodLister
@@ -99,12 +99,12 @@ func New(cfg Config) *Binder {
 	core := cfg.Informers.Core().V1()
 	storage := cfg.Informers.Storage().V1()
 	backoff := newRejectionBackoff()
-	if cfg.KeepsPlace == nil {
-		cfg.KeepsPlace = func(workload.Key) bool { return false }
+	if cfg.KeptPlaces == nil {
+		cfg.KeptPlaces = func(context.Context) (workload.Places, error) { return nil, nil }
 	}
 	return &Binder{
 		gate: claimGate{check: cfg.CheckClaim, retry: backoff.expired},
-		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption, admitPorts: cfg.AdmitPorts, keepsPlace: cfg.KeepsPlace,
+		node: cfg.Node, client: cfg.Client, log: cfg.Log, preemption: cfg.Preemption, admitPorts: cfg.AdmitPorts, keptPlaces: cfg.KeptPlaces,
 		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		claims: core.PersistentVolumeClaims().Lister(), volumes: core.PersistentVolumes().Lister(),
 		namespaces: core.Namespaces().Lister(), classes: storage.StorageClasses().Lister(),

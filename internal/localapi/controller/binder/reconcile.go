@@ -31,6 +31,10 @@ const maxStatusWrites = 50
 
 // reconcile considers every pending pod, and the unbound claims of the pods on the node.
 func (b *Binder) reconcile(ctx context.Context) error {
+	kept, err := b.keptPlaces(ctx)
+	if err != nil {
+		return fmt.Errorf("read the kept places: %w", err)
+	}
 	pods, err := b.pods.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
@@ -57,9 +61,10 @@ func (b *Binder) reconcile(ctx context.Context) error {
 
 	snap.shares = workload.Count(slices.Concat(snap.pods, pending))
 	terminating := terminatingWorkloads(pods)
-	b.places.update(snap.pods, func(key workload.Key) bool { return terminating.Has(key) || b.keepsPlace(key) }, b.preempted, time.Now())
+	b.places.restore(kept)
+	b.places.update(snap.pods, func(key workload.Key) bool { return terminating.Has(key) || kept.Count(key) > 0 }, b.preempted, time.Now())
 	if len(pending) > 0 {
-		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key) })
+		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key, kept) })
 	}
 	sortFairly(pending, snap.shares)
 

@@ -3,7 +3,6 @@ package binder
 import (
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -21,11 +20,11 @@ import (
 // vacancyTimeout is how long a vacancy lasts. A vacancy is the place of a workload's pod after that pod has ended.
 // Some controllers create the replacement only then, when a waiting pod would have taken the place. The time begins
 // once no pod of the workload is terminating: the strategy Recreate waits for the slowest pod, and a StatefulSet
-// until its pod has left the API. Nor does it begin while [Config.KeepsPlace] holds.
+// until its pod has left the API. Nor does it begin while the place is among [Config.KeptPlaces].
 const vacancyTimeout = 15 * time.Second
 
-// A PlaceKeeper reports whether a workload keeps its vacancies although it is deleted, because it will return.
-type PlaceKeeper func(workload.Key) bool
+// A PlaceKeeper returns the places that deleted workloads keep, because they will return. It waits until they are known.
+type PlaceKeeper func(context.Context) (workload.Places, error)
 
 // places remembers the pods on the node of the workloads that replace their pods.
 type places map[types.UID]place
@@ -35,6 +34,15 @@ type place struct {
 	vacantUntil time.Time // zero while the pod is on the node
 	// isExtended is set if the vacancy's time had not begun at the last update.
 	isExtended bool
+}
+
+// restore adds the kept places whose pods ended before the agent started.
+func (p places) restore(kept workload.Places) {
+	for _, k := range kept {
+		if _, known := p[k.PodUID]; !known {
+			p[k.PodUID] = place{pod: k.Pod()}
+		}
+	}
 }
 
 // update records the pods on the node, and the end of the others. A victim of preemption loses its place.
@@ -134,11 +142,11 @@ func (snap *snapshot) vacanciesAgainst(pod *corev1.Pod) []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
 }
 
-// desiredPods returns how many pods a workload asks for, or 1 if that is unknown. One that keeps its place asks for
-// all that it had. Workloads are needed too rarely to be watched.
-func (b *Binder) desiredPods(ctx context.Context, key workload.Key) int {
-	if b.keepsPlace(key) {
-		return math.MaxInt
+// desiredPods returns how many pods a workload asks for, or 1 if that is unknown. One that keeps places asks for
+// those. Workloads are needed too rarely to be watched.
+func (b *Binder) desiredPods(ctx context.Context, key workload.Key, kept workload.Places) int {
+	if n := kept.Count(key); n > 0 {
+		return n
 	}
 	var object metav1.Object
 	var replicas *int32

@@ -1,6 +1,7 @@
 package binder
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"testing"
@@ -180,22 +181,26 @@ func TestShortageIsDescribed(t *testing.T) {
 }
 
 func TestStoppedWorkloadKeepsItsPlace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStepper(t) // The workload is deleted.
-		keeps := true
-		s.keepsPlace = func(key workload.Key) bool { return keeps && key.Name == "db" }
-		extra := requesting("700m", waiting("extra", 1))
-		s.step(t, requesting("800m", onNode("db", 2)))
-
-		for range 3 {
-			if got, _ := s.step(t, extra); len(got) > 0 {
-				t.Fatalf("during the stop: got %q bound, want none", got)
+	for _, hasRestarted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newStepper(t) // The workload is deleted.
+			db, extra := requesting("800m", onNode("db", 2)), requesting("700m", waiting("extra", 1))
+			kept := workload.Places{}.With(workload.Of(db[0]), db)
+			s.keptPlaces = func(context.Context) (workload.Places, error) { return kept, nil }
+			if !hasRestarted {
+				s.step(t, db)
 			}
-			time.Sleep(time.Hour)
-		}
-		keeps = false
-		if got, _ := s.step(t, extra); len(got) != 1 {
-			t.Errorf("after the workload's removal: got %q bound, want the waiting pod", got)
-		}
-	})
+
+			for range 3 {
+				if got, _ := s.step(t, extra); len(got) > 0 {
+					t.Fatalf("restarted: %t: during the stop: got %q bound, want none", hasRestarted, got)
+				}
+				time.Sleep(time.Hour)
+			}
+			kept = nil
+			if got, _ := s.step(t, extra); len(got) != 1 {
+				t.Errorf("restarted: %t: after the workload's removal: got %q bound, want the waiting pod", hasRestarted, got)
+			}
+		})
+	}
 }

@@ -50,7 +50,7 @@ func (m *Manager) namespaces(ctx context.Context, client client, f informers.Sha
 func (m *Manager) binder(_ context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
 	m.scheduler = binder.New(binder.Config{
 		Client: client.Clientset, Informers: f, Node: m.cfg.Node, CheckClaim: m.cfg.CheckClaim, AdmitPorts: m.cfg.AdmitPorts,
-		KeepsPlace: m.cfg.KeepsPlace, Preemption: m.cfg.Preemption, Log: m.cfg.Log,
+		KeptPlaces: m.cfg.KeptPlaces, Preemption: m.cfg.Preemption, Log: m.cfg.Log,
 	})
 	return m.scheduler.Run, nil
 }

@@ -48,7 +48,7 @@ type Usage interface {
 	Changed() <-chan struct{}
 }
 
-// Config configures a Manager. All fields but StaticPods, CheckClaim, AdmitPorts, KeepsPlace and Preemption are required.
+// Config configures a Manager. All fields but StaticPods, CheckClaim, AdmitPorts, KeptPlaces and Preemption are required.
 type Config struct {
 	// REST is the API server's own client configuration.
 	REST *rest.Config
@@ -63,11 +63,11 @@ type Config struct {
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
-	// StaticPods, CheckClaim, AdmitPorts and KeepsPlace may be nil.
+	// StaticPods, CheckClaim, AdmitPorts and KeptPlaces may be nil.
 	StaticPods claimprotection.StaticPods
 	CheckClaim binder.ClaimCheck
 	AdmitPorts binder.PortAdmission
-	KeepsPlace binder.PlaceKeeper
+	KeptPlaces binder.PlaceKeeper
 	// Preemption lets a pending pod displace pods of lower priority.
 	Preemption bool
 	// CA is published to pods and signs approved certificate requests.
