@@ -26,7 +26,8 @@ var (
 	mounts   = flag.Int("mounts", 100, "how many new mounts are timed on each of Holdfast's nodes")
 	claims   = flag.Int("claims", 10, "how many deleted claims are timed")
 	foreign  = flag.Int("foreign", 10000, "how many PVs other nodes have")
-	idle     = flag.Duration("idle", time.Minute, "how long the CPU is measured, while idle and again among other mounts")
+	// Go collects garbage every two minutes, which costs as much as the rest of an idle minute.
+	idle = flag.Duration("idle", 2*time.Minute, "how long the CPU is measured, while idle and again among other mounts")
 )
 
 // These are the numbers of volumes on a node. Upstream runs with the middle one only, because it creates five PVs a second.
