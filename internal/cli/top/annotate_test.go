@@ -139,7 +139,7 @@ func TestAnnotatedVolumesAndNodes(t *testing.T) {
 	expectTable(t, func(b *bytes.Buffer) error { return PrintVolumes(b, r.Volumes[:2], cli.Table, now) },
 		"NAMESPACE POD VOLUME USED SIZE FULL GROWTH FULL-IN",
 		"default db pvc/data-db 30Gi 100Gi [########--] 75% +3.5Gi/h 170m",
-		"default web config 4.0Ki 100Gi [#---------] 0% - -")
+		"default web config 4.0Ki 100Gi [----------] 0% - -")
 
 	node := v1alpha1.NodeUsage{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
 	node.Filesystem = &v1alpha1.Filesystem{Growth: &v1alpha1.Growth{BytesPerSecond: -1}}

@@ -243,6 +243,6 @@ func bar(f value) string {
 	if !f.known {
 		return ""
 	}
-	filled := min(int(math.Ceil(f.n*width)), width)
+	filled := min(int(math.Round(f.n*width)), width)
 	return "[" + strings.Repeat("#", filled) + strings.Repeat("-", width-filled) + "] " + percent(f.n)
 }

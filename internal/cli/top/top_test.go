@@ -334,7 +334,7 @@ func TestSize(t *testing.T) {
 }
 
 func TestBar(t *testing.T) {
-	for part, want := range map[float64]string{0: "[----------] 0%", 0.001: "[#---------] 0%", 0.5: "[#####-----] 50%", 0.999: "[##########] 99%", 1: "[##########] 100%"} {
+	for part, want := range map[float64]string{0: "[----------] 0%", 0.001: "[----------] 0%", 0.5: "[#####-----] 50%", 0.999: "[##########] 99%", 1: "[##########] 100%"} {
 		if got := bar(value{part, true}); got != want {
 			t.Errorf("%v: %s, want %s", part, got, want)
 		}
