@@ -75,14 +75,13 @@ func TestDiskSelector(t *testing.T) {
 		t.Fatalf("preview: %v\n%s\nwant only %s, free", err, out, large)
 	}
 
-	config := filepath.Join(t.TempDir(), "node.yaml")
-	if err := os.WriteFile(config, fmt.Appendf(nil, `apiVersion: holdfast.dev/v1alpha1
-kind: NodeConfiguration
-disks: {storageClassMap: {ssd: {deviceSelector: %s}}}
-`, selector), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	n.flags = []string{"--config", config}
+	n.configureDisks(fmt.Sprintf("storageClassMap: {ssd: {deviceSelector: {minSize: , paths: [%s, %s]}}}", large, small))
+	n.up()
+	n.eventually("an empty key selects no disk", func() error {
+		return errors.Join(containsAll(n.holdfast("disks"), "of class ssd has no entry"), containsAll(fmt.Sprint(n.report().Warnings), "minSize", "has no value"))
+	})
+	n.stopAgent()
+	n.configureDisks("storageClassMap: {ssd: {deviceSelector: " + selector + "}}")
 	n.up()
 	n.kubectlIn(claimAndPod("tenant", "16Mi", "storageClassName: ssd"), "apply", "-f", "-")
 	n.running("tenant")

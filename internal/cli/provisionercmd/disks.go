@@ -86,6 +86,12 @@ and directory volumes. Without a running node it shows the disks alone.
 			for _, path := range measureUsage(cmd.Context(), rows) {
 				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Note: the usage of %q is unknown, because it did not respond within %s\n", path, pathTimeout)
 			}
+			if h.node.Socket != "" && (format == cli.Table || format == cli.Wide) {
+				empty, _ := h.node.EmptyClasses(cmd.Context()) // an older node has no such route
+				for _, e := range empty {
+					fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Note: the directory %q of class %s %s\n", e.Path, e.Class, e.Reason)
+				}
+			}
 			return printDisks(cmd.OutOrStdout(), rows, format, time.Now())
 		},
 	}

@@ -108,6 +108,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	if s.cfg.Disks != nil {
 		mux.Handle("/entries", s.cfg.Disks)
+		mux.Handle("/empty-classes", s.cfg.Disks)
 		mux.Handle("/wipe", s.cfg.Disks)
 		mux.Handle("/undelete", s.cfg.Disks)
 		mux.Handle("/takeover", s.cfg.Disks)

@@ -79,6 +79,7 @@ func parse(data []byte) (Config, error) {
 	case file.APIVersion != APIVersion || file.Kind != Kind:
 		return Config{}, fmt.Errorf("apiVersion and kind: want %q and %q", APIVersion, Kind)
 	}
+	file.Disks.NoteEmptyKeys(text)
 	return file.Config, nil
 }
 

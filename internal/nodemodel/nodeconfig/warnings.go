@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 )
 
 // Warnings returns the settings and credentials that are valid, but probably mistakes. file is the configuration
@@ -31,6 +32,9 @@ func (c Config) Warnings(file string) []health.Problem {
 		if suspicion := bytesize.Suspicion(sizes[field]); suspicion != "" {
 			warn(field, suspicion, `correct it, and run "holdfast restart"`)
 		}
+	}
+	for _, field := range c.Disks.EmptyKeys() {
+		warn("disks."+field, "it "+diskselector.EmptyKeyEffect, `set a value or remove the key, and run "holdfast restart"`)
 	}
 	for _, credential := range c.credentials() {
 		if suspicion := credentialfile.Suspicion(credential.value); suspicion != "" {

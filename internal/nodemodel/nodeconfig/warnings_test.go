@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +18,30 @@ func completeSettings(t *testing.T, settings string) (Config, error) {
 		t.Fatal(err)
 	}
 	return cfg.Complete()
+}
+
+func TestEmptyKeyOfADeviceSelector(t *testing.T) {
+	for selector, want := range map[string][]string{
+		"{minSize: 1Gi, paths: [/dev/sdb]}":           nil,
+		"{minSize: , paths: [/dev/sdb]}":              {"minSize"},
+		"{models: [], rotational: false, maxSize: ~}": {"maxSize", "models"},
+	} {
+		cfg, err := completeSettings(t, "disks: {storageClassMap: {dir: {hostDir: /mnt/a}, ssd: {deviceSelector: "+selector+"}}}")
+		testkit.Must(t, err)
+		disks, err := cfg.DiskSettings()
+		testkit.Must(t, err)
+		if got := disks.StorageClassMap["ssd"].DeviceSelector.EmptyKeys; !slices.Equal(got, want) {
+			t.Errorf("%s: got the empty keys %q, want %q", selector, got, want)
+		}
+
+		var warned []string
+		for _, w := range cfg.Warnings("") {
+			warned = append(warned, strings.TrimPrefix(w.Field, "disks.storageClassMap.ssd.deviceSelector."))
+		}
+		if !slices.Equal(warned, want) {
+			t.Errorf("%s: got warnings of %q, want %q", selector, warned, want)
+		}
+	}
 }
 
 func TestCredentialInPlaceOfPath(t *testing.T) {

@@ -156,7 +156,7 @@ func (r *Reconciler) EmptyClasses() (empty []lifecycle.Status) {
 		class := scan.Settings.StorageClassMap[name]
 		reason := "has no entry; link a device in it, or mount a filesystem on a subdirectory"
 		switch {
-		case class.DeviceSelector != nil && (class.DeviceSelector.Frozen || class.DeviceSelector.Incomplete):
+		case class.DeviceSelector != nil && (class.DeviceSelector.Frozen || len(class.DeviceSelector.EmptyKeys) > 0):
 			reason = "has no entry, because a key of its deviceSelector is empty or ignored; correct or remove that key"
 		case class.DeviceSelector != nil:
 			reason = "has no entry, because the deviceSelector has selected no disk"

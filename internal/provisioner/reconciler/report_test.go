@@ -17,7 +17,7 @@ func TestEmptyClassSaysWhy(t *testing.T) {
 		"no entry":       {settings.Class{NamePattern: "*"}, "link a device in it"},
 		"a pattern":      {settings.Class{NamePattern: "ssd*"}, `namePattern "ssd*"`},
 		"a selector":     {settings.Class{DeviceSelector: &diskselector.Selector{}}, "has selected no disk"},
-		"an empty key":   {settings.Class{DeviceSelector: &diskselector.Selector{Incomplete: true}}, "correct or remove that key"},
+		"an empty key":   {settings.Class{DeviceSelector: &diskselector.Selector{EmptyKeys: []string{"minSize"}}}, "correct or remove that key"},
 		"an unknown key": {settings.Class{DeviceSelector: &diskselector.Selector{Frozen: true}}, "correct or remove that key"},
 	} {
 		r := &Reconciler{cfg: Config{Cache: volumecache.New()}}

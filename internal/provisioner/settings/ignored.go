@@ -79,7 +79,11 @@ func (s *Settings) freezeSelectors(ignored []ignoredKey) (warnings []string) {
 		if selector == nil {
 			continue
 		}
-		selector.Incomplete = slices.ContainsFunc(ignored, func(k ignoredKey) bool { return k.isEmptyConditionOf(class) })
+		for _, k := range ignored {
+			if k.isEmptyConditionOf(class) {
+				selector.EmptyKeys = append(selector.EmptyKeys, k.path[strings.LastIndex(k.path, ".")+1:])
+			}
+		}
 		i := slices.IndexFunc(ignored, func(k ignoredKey) bool { return k.isConditionOf(class) })
 		if i < 0 {
 			continue

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,8 +111,8 @@ func TestConditionWithoutValue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.StorageClassMap["fast"].DeviceSelector; got.Frozen || !got.Incomplete {
-		t.Errorf("got %+v, want a selector that is incomplete, and not frozen", got)
+	if got := s.StorageClassMap["fast"].DeviceSelector; got.Frozen || !slices.Equal(got.EmptyKeys, []string{"minSize", "models"}) {
+		t.Errorf("got %+v, want a selector that has two empty keys, and is not frozen", got)
 	}
 	const message = ": has no value, so a class that has no disk yet selects none; set a value, or remove the key"
 	want := []string{"storageClassMap.fast.deviceSelector.minSize" + message, "storageClassMap.fast.deviceSelector.models" + message}

@@ -47,9 +47,8 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 			if other, ok := spellings[field.Name]; ok {
 				ignored = append(ignored, ignoredKey{v.path, other, fmt.Sprintf("%q and %q are the same key; remove one", other, key)})
 			}
-			if isEmpty(object[key]) && t == reflect.TypeFor[diskselector.Selector]() {
-				// This may be an unset variable of a template.
-				const message = "has no value, so a class that has no disk yet selects none; set a value, or remove the key"
+			if diskselector.IsEmpty(object[key]) && t == reflect.TypeFor[diskselector.Selector]() {
+				const message = diskselector.EmptyKeyEffect + "; set a value, or remove the key"
 				ignored = append(ignored, ignoredKey{path: v.path + "." + key, message: message})
 			}
 			spellings[field.Name] = key
@@ -58,11 +57,6 @@ func (v value) children() (children []value, ignored []ignoredKey) {
 	default: // a scalar
 	}
 	return children, ignored
-}
-
-func isEmpty(tree any) bool {
-	list, isList := tree.([]any)
-	return tree == nil || isList && len(list) == 0
 }
 
 // ignoredKeys returns the keys below v that set no field of their own.

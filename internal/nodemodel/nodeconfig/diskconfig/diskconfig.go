@@ -16,9 +16,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
+	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
@@ -68,6 +70,39 @@ func (c Config) Default() string {
 		return BuiltIn
 	}
 	return *c.DefaultClass
+}
+
+// NoteEmptyKeys sets [diskselector.Selector.EmptyKeys] from the configuration file that c was decoded from. To
+// the decoder, an empty key is the same as none.
+func (c Config) NoteEmptyKeys(file []byte) {
+	var written struct {
+		Disks struct {
+			StorageClassMap map[string]struct{ DeviceSelector map[string]any }
+		}
+	}
+	_ = yaml.Unmarshal(file, &written) // the file has been decoded into a stricter type
+	for name, class := range c.StorageClassMap {
+		conditions := written.Disks.StorageClassMap[name].DeviceSelector
+		for _, key := range slices.Sorted(maps.Keys(conditions)) {
+			if diskselector.IsEmpty(conditions[key]) {
+				class.DeviceSelector.EmptyKeys = append(class.DeviceSelector.EmptyKeys, key)
+			}
+		}
+	}
+}
+
+// EmptyKeys returns the paths in c of the [diskselector.Selector.EmptyKeys] of all classes.
+func (c Config) EmptyKeys() (fields []string) {
+	for name, class := range c.StorageClassMap {
+		if class.DeviceSelector == nil {
+			continue
+		}
+		for _, key := range class.DeviceSelector.EmptyKeys {
+			fields = append(fields, "storageClassMap."+name+".deviceSelector."+key)
+		}
+	}
+	slices.Sort(fields)
+	return fields
 }
 
 // Settings returns the provisioner's settings, or all errors in c. pool is the default HostDir of

@@ -62,7 +62,7 @@ func (l *Linker) Sync(s *Selector, hostDir, mountDir string) error {
 	}
 	var errs []error
 	desired := l.desired(s, devices, hostDir)
-	if s.Frozen || s.Incomplete && !slices.ContainsFunc(entries, isOwnLink) {
+	if s.Frozen || len(s.EmptyKeys) > 0 && !slices.ContainsFunc(entries, isOwnLink) {
 		maps.DeleteFunc(desired, func(name string, _ diskprobe.Device) bool {
 			isLinked := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 			return !isLinked && !l.claimed(filepath.Join(hostDir, name))

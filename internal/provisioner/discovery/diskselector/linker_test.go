@@ -36,9 +36,9 @@ func TestFrozenSelectorLinksNoNewDisk(t *testing.T) {
 	}
 	defer wantLinks(Selector{Paths: []string{"/dev/null"}}) // This also removes the links in bootDir.
 
-	wantLinks(Selector{Paths: []string{old}, Incomplete: true})
+	wantLinks(Selector{Paths: []string{old}, EmptyKeys: []string{"minSize"}})
 	wantLinks(Selector{Paths: []string{old}}, old)
-	wantLinks(Selector{Paths: []string{old, added}, Incomplete: true}, old, added)
+	wantLinks(Selector{Paths: []string{old, added}, EmptyKeys: []string{"minSize"}}, old, added)
 	wantLinks(Selector{Paths: []string{old}}, old)
 	wantLinks(Selector{Paths: []string{old, added}, Frozen: true}, old)
 	wantLinks(Selector{Paths: []string{old, added}}, old, added)

@@ -35,9 +35,18 @@ type Selector struct {
 	// Frozen indicates that a condition may be missing, as after a typo. A [Linker] then keeps the links of
 	// the devices that match, and adds none.
 	Frozen bool `json:"-"`
-	// Incomplete indicates that a condition has no value. That freezes a class which has no disk yet. Earlier
-	// releases accepted such a selector, so a class that has disks goes on selecting more.
-	Incomplete bool `json:"-"`
+	// EmptyKeys are the conditions that were written without a value, as by an unset variable of a template. They
+	// freeze a class which has no disk yet. Earlier releases accepted them, so a class that has disks selects more.
+	EmptyKeys []string `json:"-"`
+}
+
+// EmptyKeyEffect continues the name of one of [Selector.EmptyKeys] in a warning.
+const EmptyKeyEffect = "has no value, so a class that has no disk yet selects none"
+
+// IsEmpty reports whether a condition, decoded into an empty interface, has no value.
+func IsEmpty(condition any) bool {
+	list, isList := condition.([]any)
+	return condition == nil || isList && len(list) == 0
 }
 
 // Validate returns all errors in s.
