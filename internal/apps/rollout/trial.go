@@ -44,7 +44,7 @@ type Trial struct {
 	// readySince is when all workloads became ready, and restarts is their number of restarts at that time.
 	readySince time.Time
 	restarts   int32
-	// rejectedSince is since when a rejected object has been all that the trial waits for.
+	// rejectedSince is since when a rejected object has been all that the trial waits for, or zero.
 	rejectedSince time.Time
 	// imminent is what Ran may become at any moment.
 	imminent string

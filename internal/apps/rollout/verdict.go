@@ -168,13 +168,16 @@ func (t *Trial) servers(s *Snapshot) iter.Seq2[*Member, *workload] {
 }
 
 // observeRejection returns the rejection of an object if it fails the trial. While pods are starting, their
-// own clocks decide, because the object may need them.
+// own clocks decide, because the object may need them. A further attempt does not restart the clock.
 func (t *Trial) observeRejection(s *Snapshot, p Progress, ready bool) *Failure {
 	starting := !ready && t.hasStartingPod(s)
-	if p.Rejection == nil || starting || s.isNodeInTrouble() || t.rejectedSince.IsZero() {
+	switch {
+	case p == Progress{}, starting, s.isNodeInTrouble():
+		t.rejectedSince = time.Time{}
+	case p.Rejection != nil && t.rejectedSince.IsZero():
 		t.rejectedSince = s.now
 	}
-	if p.Final || s.now.Sub(t.rejectedSince) >= rejectionGrace {
+	if p.Final || (!t.rejectedSince.IsZero() && s.now.Sub(t.rejectedSince) >= rejectionGrace) {
 		return p.Rejection
 	}
 	return nil

@@ -318,3 +318,15 @@ func TestProgress(t *testing.T) {
 		}
 	}
 }
+
+func TestRetriesDoNotExtendARejection(t *testing.T) {
+	attempts := []Progress{{Rejection: &Failure{Message: "denied"}}, {Applying: true}, {Applying: true}}
+	trial := &Trial{}
+	var got time.Duration
+	for i := 0; got < time.Hour && trial.observe(phase{state: "ready"}.snapshot(epoch.Add(got)), attempts[i%len(attempts)]) == Pending; i++ {
+		got += PollInterval
+	}
+	if got != rejectionGrace {
+		t.Errorf("decided after %v, want %v", got, rejectionGrace)
+	}
+}
