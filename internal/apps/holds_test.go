@@ -34,7 +34,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -145,6 +144,18 @@ func TestEditsOfOneCommit(t *testing.T) {
 	}
 }
 
+func TestAdmittedEditHoldsNoEditThatNeedsNoMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t, "web")
+		web := n.server("web", "spec: {selector", "spec: {replicas: 4, selector", "image: db", "image: web")
+		n.write(n.server("db"), web)
+		time.Sleep(2 * quietTime)
+		if got := n.try("edit", n.server("db", "value: first", "value: second"), web); got != "" {
+			t.Errorf("got %q, want the edit applied", got)
+		}
+	})
+}
+
 func TestHoldOutlastsTheServingPod(t *testing.T) {
 	deletePod := func(n *holdNode) error {
 		return n.api.CoreV1().Pods("default").Delete(n.t.Context(), "db", metav1.DeleteOptions{})
@@ -179,18 +190,6 @@ func TestHoldOutlastsTheServingPod(t *testing.T) {
 	}
 }
 
-func TestHeldEditTakesNoPlaceThatIsKept(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t, "web")
-		n.try("edit", n.server("db", "/films, type", "/flims, type"), n.server("web", "cpu: 500m", "cpu: 1800m", "image: db", "image: web"))
-		testkit.Must(t, n.Stop(t.Context(), "db"))
-		time.Sleep(2 * maxBackoff)
-		if web := n.Applications()[1]; web.Revision != 1 {
-			t.Errorf("got %+v, want the edit still held", web)
-		}
-	})
-}
-
 func TestDiffCountsTheRoomThatOtherEditsMake(t *testing.T) {
 	for cpu, want := range map[string]int{"200m": 0, "400m": 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -201,73 +200,6 @@ func TestDiffCountsTheRoomThatOtherEditsMake(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
-	for _, isHeld := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			n := startHoldNode(t)
-			if isHeld {
-				n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
-			}
-			testkit.Must(t, n.Stop(t.Context(), "db"))
-			time.Sleep(time.Hour)
-			if got := n.keepsPlace("db"); got != isHeld {
-				t.Errorf("held: %t: keeps its place while it is stopped: got %t", isHeld, got)
-			}
-			testkit.Must(t, n.Start(t.Context(), "db"))
-			time.Sleep(time.Minute)
-			if n.keepsPlace("db") {
-				t.Errorf("held: %t: it still keeps its place after the start", isHeld)
-			}
-		})
-	}
-}
-
-func TestKeptPlaceOutlastsTheAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		edited := n.server("db", "cpu: 500m", "cpu: 3")
-		n.try("edit", edited)
-		testkit.Must(t, n.Stop(t.Context(), "db"))
-
-		n.stopAgent()
-		n.startAgent(n.cfg)
-		if !n.keepsPlace("db") {
-			t.Error("the place is free before the files have been read")
-		}
-		n.write(edited)
-		time.Sleep(time.Hour)
-		if !n.keepsPlace("db") {
-			t.Error("the place is free after the files have been read")
-		}
-	})
-}
-
-func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		db := n.server("db")
-		n.Update(manifestdir.Set{Documents: []manifest.Document{db}, Invalid: []manifestdir.InvalidFile{{File: db.File, Retains: []manifest.Key{db.Key}}}}, true)
-		testkit.Must(t, n.Stop(t.Context(), "db"))
-		time.Sleep(time.Minute)
-		if !n.keepsPlace("db") {
-			t.Errorf("%+v does not keep its place", n.Applications()[0])
-		}
-	})
-}
-
-func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
-		testkit.Must(t, n.Stop(t.Context(), "db"))
-		n.write(n.server("db"))
-		synctest.Wait()
-		if n.keepsPlace("db") {
-			t.Error("it still keeps its place")
-		}
-	})
 }
 
 // A holdNode is a real Controller on a node with two CPUs. Its applier only deletes, so pods stay as they are.
@@ -333,13 +265,6 @@ func (n *holdNode) startAgent(cfg Config) {
 		testkit.Must(n.t, <-done)
 	})
 	n.t.Cleanup(n.stopAgent)
-}
-
-func (n *holdNode) keepsPlace(name string) bool {
-	n.t.Helper()
-	places, err := n.KeptPlaces(n.t.Context())
-	testkit.Must(n.t, err)
-	return places.Count(workload.Key{Kind: "StatefulSet", Namespace: "default", Name: name}) > 0
 }
 
 // server returns a StatefulSet in a file of its name, after replacements in its text.

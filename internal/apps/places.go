@@ -2,7 +2,10 @@ package apps
 
 import (
 	"context"
+	"slices"
+	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -47,10 +50,40 @@ func (c *Controller) placesToKeep(ctx context.Context, a *application, objects [
 	return places, nil
 }
 
-// reviewPlaces frees the kept places once the workloads exist again, or the held edit is undone.
-func (c *Controller) reviewPlaces(a *application) {
-	isBack := a.run == following && !a.progress.Applying && !a.frozen
-	if len(a.KeptPlaces) > 0 && (isBack || (a.run == stopped && a.runsSource() && !c.facts(a).Invalid)) {
-		a.KeptPlaces = nil
+// passPlaces gives the kept places of each server that an edit renames to its successor.
+func (a *application) passPlaces(e rollout.Edit) {
+	added := e.Added()
+	for _, removed := range e.Removed() {
+		i := slices.IndexFunc(added, func(d manifest.Document) bool { return rollout.IsServer(d.Key) && preflight.IsRenamed(removed, d) })
+		if i >= 0 && rollout.IsServer(removed.Key) {
+			a.KeptPlaces = a.KeptPlaces.Renamed(rollout.WorkloadKey(removed.Key), rollout.WorkloadKey(added[i].Key))
+			added = slices.Delete(added, i, i+1)
+		}
 	}
+}
+
+// reviewPlaces frees the kept places once the held edit is undone, or new pods have taken them. A StatefulSet creates
+// each pod only when the one before is ready.
+func (c *Controller) reviewPlaces(a *application, snapshot snapshotFunc) error {
+	switch {
+	case len(a.KeptPlaces) == 0:
+	case a.run == stopped && a.runsSource() && !c.facts(a).Invalid:
+		a.KeptPlaces = nil
+	case a.run == following && !a.progress.Applying && !a.frozen:
+		s, err := snapshot()
+		if err != nil {
+			return err
+		}
+		shares := workload.Count(s.Pods())
+		awaitsPod := func(d manifest.Document) bool {
+			key := rollout.WorkloadKey(d.Key)
+			return shares[key].Bound < min(a.KeptPlaces.Count(key), int(rollout.ReplicasOf(d)))
+		}
+		if slices.ContainsFunc(a.objects, awaitsPod) {
+			c.wakeAt(time.Now().Add(rollout.SlowPollInterval))
+		} else {
+			a.KeptPlaces = nil
+		}
+	}
+	return nil
 }

@@ -21,8 +21,10 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if err := c.observe(ctx, a, snapshot); err != nil {
 		return err
 	}
+	if err := c.reviewPlaces(a, snapshot); err != nil {
+		return err
+	}
 
-	c.reviewPlaces(a)
 	c.reviewLeftBehind(ctx, a)
 	a.reviewAwaitedStores(c.facts(a))
 	a.reviewRequest()
@@ -186,6 +188,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	c.noteReconfigurations(ctx, a, p)
 	a.Apply(&p.to, trial, time.Now())
 	a.keepStoppedData(p.edit.After)
+	a.passPlaces(p.edit)
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.
 	if len(p.edit.Affected()) > 0 {

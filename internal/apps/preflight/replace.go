@@ -68,11 +68,14 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			all = r.withForeign(all, e.New, rollout.ReplicasOf(e.New))
 		}
 	}
-	if err := r.checkFit(ctx, all); err != nil || len(r.found.holds) > 0 || len(r.Admitted) == 0 {
+	if err := r.checkFit(ctx, all); err != nil || len(r.found.holds) > 0 {
 		return err
 	}
 
-	// The new pods must fit whether or not those of the admitted edits start.
+	// New pods that need more than the old ones had must fit whether or not those of the admitted edits start.
+	if len(r.Admitted) == 0 || len(Growing(r.Edit)) == 0 {
+		return nil
+	}
 	for _, d := range r.Admitted {
 		all = r.withForeign(all, d, rollout.ReplicasOf(d))
 	}
@@ -145,7 +148,7 @@ func (r *run) replacements() []*replacement {
 			replicas = desired // which an autoscaler may have set
 		}
 		next := r.replacementOf(d, replicas, replaced[d.Key])
-		if !existed && slices.ContainsFunc(removedServing, func(removed manifest.Document) bool { return isRenamed(removed, d) }) {
+		if !existed && slices.ContainsFunc(removedServing, func(removed manifest.Document) bool { return IsRenamed(removed, d) }) {
 			next.required = min(next.replicas, 1)
 		}
 		all = append(all, next)
@@ -175,8 +178,8 @@ func (r *run) servingPods(key manifest.Key) int32 {
 	return ready
 }
 
-// isRenamed reports whether an added server continues a removed one, because it has its name or one of its images.
-func isRenamed(removed, added manifest.Document) bool {
+// IsRenamed reports whether an added server continues a removed one, because it has its name or one of its images.
+func IsRenamed(removed, added manifest.Document) bool {
 	return removed.Key.Name == added.Key.Name || slices.ContainsFunc(rollout.ImagesOf(removed), func(old rollout.Image) bool {
 		return slices.ContainsFunc(rollout.ImagesOf(added), func(image rollout.Image) bool {
 			return poddata.Repository(image.Container.Image) == poddata.Repository(old.Container.Image)

@@ -47,6 +47,17 @@ func (places Places) With(key Key, pods []*v1.Pod) Places {
 	return append(others, current...)
 }
 
+// Renamed returns the places with those of one workload given to another.
+func (places Places) Renamed(from, to Key) Places {
+	renamed := slices.Clone(places)
+	for i := range renamed {
+		if renamed[i].Workload == from {
+			renamed[i].Workload = to
+		}
+	}
+	return renamed
+}
+
 // Count returns the number of a workload's places.
 func (places Places) Count(key Key) int {
 	n := 0

@@ -36,10 +36,11 @@ type place struct {
 	isExtended bool
 }
 
-// restore adds the kept places whose pods ended before the agent started.
+// restore adds the kept places whose pods ended before the agent started, and those that have passed to
+// another workload.
 func (p places) restore(kept workload.Places) {
 	for _, k := range kept {
-		if _, known := p[k.PodUID]; !known {
+		if last, known := p[k.PodUID]; !known || workload.Of(last.pod) != k.Workload {
 			p[k.PodUID] = place{pod: k.Pod()}
 		}
 	}

@@ -204,3 +204,18 @@ func TestStoppedWorkloadKeepsItsPlace(t *testing.T) {
 		})
 	}
 }
+
+func TestKeptPlacePassesToAnotherWorkload(t *testing.T) {
+	s := newStepper(t)
+	db, extra := requesting("800m", onNode("db", 2)), requesting("700m", waiting("extra", 1))
+	renamed := requesting("800m", waiting("pg", 1)) // The second pod does not exist yet.
+	kept := workload.Places{}.With(workload.Of(db[0]), db)
+	s.keptPlaces = func(context.Context) (workload.Places, error) { return kept, nil }
+	s.step(t, db)
+	s.step(t, extra)
+
+	kept = kept.Renamed(workload.Of(db[0]), workload.Of(renamed[0]))
+	if got, _ := s.step(t, extra, renamed); !slices.Equal(got, []string{renamed[0].Name}) {
+		t.Errorf("got %q bound, want only the renamed workload's pod", got)
+	}
+}
