@@ -150,7 +150,8 @@ func TestAdmittedEditHoldsNoEditThatNeedsNoMore(t *testing.T) {
 		web := n.server("web", "spec: {selector", "spec: {replicas: 4, selector", "image: db", "image: web")
 		n.write(n.server("db"), web)
 		time.Sleep(2 * quietTime)
-		if got := n.try("edit", n.server("db", "value: first", "value: second"), web); got != "" {
+		testkit.Must(t, n.Stop(t.Context(), "db"))
+		if got := n.try("start", n.server("db", "value: first", "value: second"), web); got != "" {
 			t.Errorf("got %q, want the edit applied", got)
 		}
 	})
