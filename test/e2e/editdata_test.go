@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/api/resource"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -20,12 +22,17 @@ func atOnce(docs string) string { return annotated(docs, `holdfast.dev/wait: "fa
 // copyData runs the commands with which the remedy of a held edit copies the data.
 func (n *node) copyData(object string) {
 	n.t.Helper()
+	n.mustShell(n.copyScript(object))
+}
+
+func (n *node) copyScript(object string) string {
+	n.t.Helper()
 	remedy := n.awaitProblem(health.ManifestNotApplied, object).Hint
 	match := regexp.MustCompile(`to copy the data, run "(.*)"`).FindStringSubmatch(remedy)
 	if match == nil {
 		n.t.Fatalf("the remedy %q copies nothing", remedy)
 	}
-	n.mustShell(strings.ReplaceAll(match[1], `", "`, "\n"))
+	return strings.ReplaceAll(match[1], `", "`, "\n")
 }
 
 // awaitNote waits until a Deployment reads the file /data/note.
@@ -91,6 +98,39 @@ func TestMoveOfADirectory(t *testing.T) {
 	n.awaitState("db", "Held", "since the stop")
 	n.mustShell(command)
 	n.waitForApp("db")
+}
+
+// TestMoveOnAFullNode renames a StatefulSet while another pod waits for its memory, and restarts the node midway.
+func TestMoveOnAFullNode(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	allocatable := resource.MustParse(n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.allocatable.memory}"))
+	requests := fmt.Sprintf("resources: {requests: {memory: %dMi}}", allocatable.Value()*2/5>>20)
+	write := func(name string) {
+		n.write("db.yaml", atOnce(demoWorkload("StatefulSet", name, "replicas: 2, "+claimedData, demoImage, "serve", mountsData+", "+requests, "")))
+	}
+	write("db")
+	for _, pod := range []string{"db-0", "db-1"} {
+		n.running(pod)
+		n.demo(pod, "write", "/data/note", "precious")
+	}
+	n.write("extra.yaml", demoWorkload("Deployment", "extra", "", demoImage, "serve", requests, ""))
+	n.awaitProblem(health.PodUnschedulable, "extra")
+
+	write("pg")
+	n.awaitState("db", "Held", "empty claim")
+	remedy := n.copyScript("pg")
+	n.wantOutput(n.holdfast("stop", "db"), "this stop frees none")
+	n.stopAgent()
+	n.up()
+	n.mustShell(remedy)
+	for _, pod := range []string{"pg-0", "pg-1"} {
+		n.running(pod)
+		n.readsNote(pod, "precious")
+	}
+
+	n.holdfast("stop", "db") // No edit is held, so this frees the memory.
+	n.waitForApp("extra")
 }
 
 // TestMoveOfAClaim moves an application to another namespace, and reverts that.
