@@ -19,7 +19,7 @@ func (c *Controller) publishDeclarations() {
 		return
 	}
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
-	declare := func(a *application, d manifest.Document, release types.NamespacedName, pending bool) {
+	declare := func(d manifest.Document, release types.NamespacedName, pending bool) {
 		if rollout.IsServer(d.Key) {
 			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
 		}
@@ -28,7 +28,7 @@ func (c *Controller) publishDeclarations() {
 	for _, a := range c.sorted() {
 		for _, d := range a.documents() {
 			if c.cfg.Charts == nil || !helmchart.IsChart(d) {
-				declare(a, d, types.NamespacedName{}, rollout.IsServer(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
+				declare(d, types.NamespacedName{}, rollout.IsServer(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
 				continue
 			}
 
@@ -41,7 +41,7 @@ func (c *Controller) publishDeclarations() {
 				continue // the objects may be those of another version
 			}
 			for _, rendered := range status.Objects {
-				declare(a, rendered, release, false)
+				declare(rendered, release, false)
 			}
 		}
 	}
