@@ -28,7 +28,7 @@ func TestInterruptedStop(t *testing.T) {
 		// A finalizer prevents the stop from ending before the signal.
 		pod := n.podsOfApp("db")[0].Name
 		n.kubectl("patch", "pod", pod, "--type=merge", "-p", `{"metadata":{"finalizers":["example.com/test"]}}`)
-		cmd := exec.CommandContext(t.Context(), holdfastBin, append([]string{"--root-dir", n.root}, args...)...)
+		cmd := n.interruptible(args...)
 		cmd.Stderr = t.Output()
 		testkit.Must(t, cmd.Start())
 		n.awaitOutput("kubectl get pod "+pod+" -o json", "deletionTimestamp")
@@ -54,7 +54,7 @@ func TestInterruptedRestart(t *testing.T) {
 	n := startNode(t)
 	for _, signal := range []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM} {
 		old := n.report().PID
-		cmd := exec.CommandContext(t.Context(), holdfastBin, "--root-dir", n.root, "restart")
+		cmd := n.interruptible("restart")
 		cmd.Stderr = t.Output()
 		stdout, err := cmd.StdoutPipe()
 		testkit.Must(t, err)
@@ -73,4 +73,9 @@ func TestInterruptedRestart(t *testing.T) {
 			t.Errorf("%v: got process %d, ready %v; want a successor of %d", signal, r.PID, r.Ready, old)
 		}
 	}
+}
+
+// interruptible returns a holdfast command that receives SIGHUP even if the tests run under nohup.
+func (n *node) interruptible(args ...string) *exec.Cmd {
+	return exec.CommandContext(n.t.Context(), "env", append([]string{"--default-signal=HUP", holdfastBin, "--root-dir", n.root}, args...)...)
 }
