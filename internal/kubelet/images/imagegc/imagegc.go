@@ -280,14 +280,8 @@ func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error
 		}
 	}
 
-	detected := now
-	if c.records == nil {
-		// The images of the first scan are of unknown age. The default minimum age only protects a pull until its
-		// container starts, and must not delay the recovery from a full disk. A longer one is the operator's wish.
-		detected = now.Add(-DefaultPolicy().MinAge)
-	}
 	var candidates []candidate
-	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now}, detected)
+	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now})
 	return candidates, nil
 }
 

@@ -282,6 +282,16 @@ kubelet_image_garbage_collected_total{reason="age"} 2
 	})
 }
 
+func TestMaximumAgeCountsFromRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &host{images: []*runtimeapi.Image{image("a")}, capacity: 1000}
+		r := start(t, m, Policy{HighThresholdPercent: 100, LowThresholdPercent: 80, MinAge: time.Second, MaxAge: time.Minute})
+		r.wantGone("")
+		r.after(6 * time.Minute)
+		r.wantGone("a")
+	})
+}
+
 func TestDeleteUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &host{

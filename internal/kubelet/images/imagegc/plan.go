@@ -11,8 +11,9 @@ import (
 
 // A history is the state of an image that is carried from one scan to the next.
 type history struct {
-	detected time.Time // when first seen
-	lastUsed time.Time // when last seen in use; zero if never
+	detected    time.Time // when first seen
+	lastUsed    time.Time // when last seen in use; zero if never
+	preexisting bool      // it was found by the first scan, so its true age is unknown
 }
 
 // A candidate is an unused image.
@@ -30,14 +31,14 @@ type view struct {
 }
 
 // survey returns the updated history of each image by ID, and drops the history of deleted images. It
-// also returns the unused images in upstream's order: least recently used first. A new image counts
-// as detected at the given time.
-func survey(old map[string]history, v view, detected time.Time) (records map[string]history, candidates []candidate) {
+// also returns the unused images in upstream's order: least recently used first. old is nil
+// for the first scan.
+func survey(old map[string]history, v view) (records map[string]history, candidates []candidate) {
 	records = make(map[string]history, len(v.images))
 	for _, image := range v.images {
 		r, known := old[image.GetId()]
 		if !known {
-			r.detected = detected
+			r = history{detected: v.at, preexisting: old == nil}
 		}
 		retained := v.retains(image)
 		if retained {
@@ -60,8 +61,8 @@ func (v view) retains(image *runtimeapi.Image) bool {
 }
 
 // tooOld separates the candidates unused for longer than maxAge from the rest. Age counts from the
-// last use, or else from detection. (Upstream treats a never-used image
-// as infinitely old, even if it has just arrived.)
+// last use, or else from detection. (Upstream treats a never-used image as infinitely old, even if
+// it has just arrived.)
 func tooOld(candidates []candidate, maxAge time.Duration, now time.Time) (old, rest []candidate) {
 	if maxAge == 0 {
 		return nil, candidates
@@ -77,6 +78,15 @@ func tooOld(candidates []candidate, maxAge time.Duration, now time.Time) (old, r
 }
 
 // removable returns the candidates that are at least minAge old.
+//
+// The default minimum age only protects a pull until its container starts, and must not delay the recovery from a
+// full disk. So a preexisting image starts with that age. A longer minimum age is the operator's wish.
 func removable(candidates []candidate, minAge time.Duration, now time.Time) []candidate {
-	return slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return now.Sub(c.detected) < minAge })
+	return slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool {
+		age := now.Sub(c.detected)
+		if c.preexisting {
+			age += DefaultPolicy().MinAge
+		}
+		return age < minAge
+	})
 }

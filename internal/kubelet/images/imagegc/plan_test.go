@@ -49,14 +49,14 @@ func TestSurvey(t *testing.T) {
 	}{
 		"the first scan": {
 			images: []*runtimeapi.Image{image("b"), image("a")},
-			want:   "ab", record: map[string]history{"a": {detected: at(10)}, "b": {detected: at(10)}},
+			want:   "ab", record: map[string]history{"a": {detected: at(10), preexisting: true}, "b": {detected: at(10), preexisting: true}},
 		},
 		"a later one finds what is new": {
 			old: map[string]history{}, images: []*runtimeapi.Image{image("a")},
 			want: "a", record: map[string]history{"a": {detected: at(10)}},
 		},
 		"in use by ID": {
-			images: []*runtimeapi.Image{image("a"), image("b")}, retained: retained("a"),
+			old: map[string]history{}, images: []*runtimeapi.Image{image("a"), image("b")}, retained: retained("a"),
 			want: "b", record: map[string]history{"a": {detected: at(10), lastUsed: at(10)}, "b": {detected: at(10)}},
 		},
 		"the longest unused goes first": {
@@ -72,8 +72,8 @@ func TestSurvey(t *testing.T) {
 			record: map[string]history{"a": {detected: at(2), lastUsed: at(5)}, "b": {detected: at(1), lastUsed: at(5)}},
 		},
 		"pinned stays": {
-			images: []*runtimeapi.Image{image("a", pinned), image("b")},
-			want:   "b", record: map[string]history{"a": {detected: at(10)}, "b": {detected: at(10)}},
+			old: map[string]history{}, images: []*runtimeapi.Image{image("a", pinned), image("b")},
+			want: "b", record: map[string]history{"a": {detected: at(10)}, "b": {detected: at(10)}},
 		},
 		"what is gone is forgotten": {
 			old: map[string]history{"a": {lastUsed: at(3)}}, images: []*runtimeapi.Image{image("b")},
@@ -81,7 +81,7 @@ func TestSurvey(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			records, candidates := survey(test.old, view{images: test.images, retained: test.retained, at: at(10)}, at(10))
+			records, candidates := survey(test.old, view{images: test.images, retained: test.retained, at: at(10)})
 			if got := ids(candidates); got != test.want {
 				t.Errorf("candidates %q, want %q", got, test.want)
 			}
