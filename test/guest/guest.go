@@ -224,11 +224,12 @@ func (m *Machine) arguments() []string {
 		"-machine", m.platform.machine, "-cpu", m.platform.cpu,
 		"-smp", strconv.Itoa(m.cpus), "-m", strconv.Itoa(m.cfg.MemoryMiB),
 		"-kernel", m.kernel.image, "-device", "virtio-rng-pci",
+		// Linux patches its own code, for example when the last cpuset is removed. If each CPU has a thread,
+		// QEMU 7.2 can go on running the half-patched instruction, and the kernel panics or locks up.
+		"-accel", "tcg,thread=single",
 	}
 	if m.virtualClock {
-		args = append(args, "-accel", "tcg,thread=single", "-icount", "shift=0")
-	} else {
-		args = append(args, "-accel", "tcg,thread=multi")
+		args = append(args, "-icount", "shift=0")
 	}
 	args = append(args, m.qemuArgs...)
 	for i := range m.cfg.Disks {
@@ -245,12 +246,10 @@ func (m *Machine) parameters(more string) string {
 	if err != nil {
 		panic(err) // strings and numbers always encode
 	}
-	// A boot under qemu 7.2 has locked up in the cipher self-tests, at an instruction that the
-	// kernel patches while the other CPU may be executing it.
-	const needed = "panic=-1 cryptomgr.notests"
+	const needed = "panic=-1"
 	// These options, and a CPU without AVX, save a tenth of the emulation time. With two CPUs the
 	// kernel would distrust the TSC and query an emulated device on every clock read.
-	const faster = "tsc=reliable mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
+	const faster = "tsc=reliable cryptomgr.notests mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
 	return strings.Join(append([]string{"console=" + m.platform.console, needed, faster, disks, more}, m.kernelArgs...), " ")
 }
 
