@@ -71,7 +71,7 @@ func newLeakNode(t *testing.T, memoryMiB int) leakNode {
 	})
 	n := leakNode{node: &node{t: t, m: m}}
 	bootDebian(t, m)
-	n.dumpOnFailure("cat /proc/meminfo; dmesg | grep -E 'oom-kill|Killed'; tail -n 60 " + logFile)
+	n.dumpOnFailure("cat /proc/meminfo; dmesg | sed -n '/Tasks state/,/Killed process/p'; tail -n 60 " + logFile)
 	sh(t, m, "ln -s /opt/holdfast/holdfast /usr/local/bin; mkdir /srv/test; cp /bin/busybox /srv/test")
 	n.up()
 
@@ -92,10 +92,13 @@ func (n leakNode) slowLeak(name string) {
 	n.t.Helper()
 	n.awaitSteady()
 	kills, swapped := n.counter("oom_kill"), n.counter("pswpout")
-	n.prepareLeak(name, fmt.Sprintf("while /test/busybox sleep 1; do /demo burn memory %dMi & done", n.availableMiB()/30))
+	step := fmt.Sprintf("/demo burn memory %dMi", n.availableMiB()/30)
+	n.prepareLeak(name, "while /test/busybox sleep 1; do "+step+" & done")
 	sh(n.t, n.m, "touch /srv/test/"+name)
 
 	n.await("grep 'evicting pod' "+logFile, "default/"+name+"-")
+	// On the smallest host, a command of Holdfast would take a third of the memory that is left for the eviction.
+	n.await("pgrep -xf '"+step+"' || echo ended", "ended")
 	n.await("holdfast status -o wide || true", "default/"+name+": Evicted")
 	n.removeLeak(name)
 	if got := n.counter("oom_kill") - kills; got > 0 {
