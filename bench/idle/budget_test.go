@@ -40,6 +40,9 @@ func TestIdleBudget(t *testing.T) {
 	}
 
 	for range attempts {
+		if err := n.emptyJournals(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		used, err := n.measure(t.Context(), period, period)
 		if err != nil {
 			t.Fatal(err)

@@ -164,9 +164,6 @@ func (n *idleNode) emptyJournals(ctx context.Context) error {
 // measure observes the node for a period, and then checks that it still works. It measures the CPU and
 // the wake-ups only during the first cpuPeriod.
 func (n *idleNode) measure(ctx context.Context, cpuPeriod, period time.Duration) (cost, error) {
-	if err := n.emptyJournals(ctx); err != nil {
-		return cost{}, err
-	}
 	before, err := n.read()
 	if err != nil {
 		return cost{}, err

@@ -28,8 +28,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// manyPods is the size of the node with pods.
-const manyPods = 30
+const (
+	// manyPods is the size of the node with pods.
+	manyPods = 30
+	// writebackDelay exceeds the time in which a write reaches the device, with the kernel's defaults: up to 35 s for
+	// the data, 5 s for the journal's commit, and 35 s more for the metadata.
+	writebackDelay = 2 * time.Minute
+)
 
 // options are the command's flags.
 type options struct {
@@ -63,7 +68,7 @@ func run(ctx context.Context) error {
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure, beside its directory runtime")
 	flag.BoolVar(&o.docs, "docs", false, "write the table into docs/performance.md")
-	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start")
+	flag.DurationVar(&o.settle, "settle", 11*time.Minute+writebackDelay, "rest before the idle period, at least 2m; a node compacts its store and takes a snapshot ten minutes after its start")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
 	flag.DurationVar(&o.cpuPeriod, "cpu-period", 4*time.Minute, "for how much of the idle period the CPU is measured; an idle Go process collects garbage every two minutes")
 	flag.IntVar(&o.files, "files", 0, "also measure a node with this many files in one container")
@@ -128,8 +133,8 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	if len(nodes) == 0 {
 		return r, nil
 	}
-	if !retry.Sleep(ctx, time.Until(settled)) {
-		return r, ctx.Err()
+	if err := rest(ctx, nodes, settled); err != nil {
+		return r, err
 	}
 
 	say("idle until %s; the host must stay quiet until %s", time.Now().Add(o.idle).Format(time.TimeOnly), time.Now().Add(o.cpuPeriod).Format(time.TimeOnly))
@@ -147,6 +152,24 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	})
 	err = group.Wait()
 	return r, err
+}
+
+// rest waits until the idle period begins. It empties the journals a writebackDelay before that, so that the period
+// begins as it ends: with the latest writes still in the page cache. Otherwise it could count a periodic write at
+// neither end.
+func rest(ctx context.Context, nodes []*idleNode, until time.Time) error {
+	if !retry.Sleep(ctx, time.Until(until)-writebackDelay) {
+		return ctx.Err()
+	}
+	for _, n := range nodes {
+		if err := n.emptyJournals(ctx); err != nil {
+			return fmt.Errorf("the node with %s: %w", n.idleCase, err)
+		}
+	}
+	if !retry.Sleep(ctx, writebackDelay) {
+		return ctx.Err()
+	}
+	return nil
 }
 
 func (o options) cases() []idleCase {
