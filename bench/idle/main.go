@@ -31,8 +31,8 @@ import (
 const (
 	// manyPods is the size of the node with pods.
 	manyPods = 30
-	// writebackDelay exceeds the time in which a write reaches the device, with the kernel's defaults: up to 35 s for
-	// the data, 5 s for the journal's commit, and 35 s more for the metadata.
+	// writebackDelay exceeds the time in which a write's data and its journal entry reach the device. The metadata
+	// may stay in the journal for longer.
 	writebackDelay = 2 * time.Minute
 )
 
