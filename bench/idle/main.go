@@ -25,16 +25,10 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-const (
-	// manyPods is the size of the node with pods.
-	manyPods = 30
-	// writebackDelay exceeds the time in which a write's data and its journal entry reach the device. The metadata
-	// may stay in the journal for longer.
-	writebackDelay = 2 * time.Minute
-)
+// manyPods is the size of the node with pods.
+const manyPods = 30
 
 // options are the command's flags.
 type options struct {
@@ -42,6 +36,7 @@ type options struct {
 	docs         bool
 	settle, idle time.Duration
 	cpuPeriod    time.Duration
+	writeback    time.Duration // no flag: see writebackDelay
 	files        int
 	inUse        bool
 	limits       limitRange
@@ -68,7 +63,7 @@ func run(ctx context.Context) error {
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure, beside its directory runtime")
 	flag.BoolVar(&o.docs, "docs", false, "write the table into docs/performance.md")
-	flag.DurationVar(&o.settle, "settle", 11*time.Minute+writebackDelay, "rest before the idle period, at least 2m; a node compacts its store and takes a snapshot ten minutes after its start")
+	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period, to which the host's writeback delay is added; a node compacts its store and takes a snapshot ten minutes after its start")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
 	flag.DurationVar(&o.cpuPeriod, "cpu-period", 4*time.Minute, "for how much of the idle period the CPU is measured; an idle Go process collects garbage every two minutes")
 	flag.IntVar(&o.files, "files", 0, "also measure a node with this many files in one container")
@@ -85,9 +80,12 @@ func run(ctx context.Context) error {
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return err
 	}
+	if o.writeback, err = writebackDelay(os.DirFS("/proc/sys/vm")); err != nil {
+		return err
+	}
 	cfg := page.Config{
 		Part: "idle", VersionCommand: []string{o.bin, "version"},
-		Method: fmt.Sprintf("After %.0f minutes of rest, CPU and wake-ups over %.0f minutes, and writes over %.0f.", o.settle.Minutes(), o.cpuPeriod.Minutes(), o.idle.Minutes()),
+		Method: fmt.Sprintf("After %.0f minutes of rest, CPU and wake-ups over %.0f minutes, and writes over %.0f.", (o.settle + o.writeback).Minutes(), o.cpuPeriod.Minutes(), o.idle.Minutes()),
 	}
 	if o.docs {
 		cfg.File = "docs/performance.md"
@@ -133,7 +131,7 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	if len(nodes) == 0 {
 		return r, nil
 	}
-	if err := rest(ctx, nodes, settled); err != nil {
+	if err := rest(ctx, nodes, settled, o.writeback); err != nil {
 		return r, err
 	}
 
@@ -152,24 +150,6 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	})
 	err = group.Wait()
 	return r, err
-}
-
-// rest waits until the idle period begins. It empties the journals a writebackDelay before that, so that the period
-// begins as it ends: with the latest writes still in the page cache. Otherwise it could count a periodic write at
-// neither end.
-func rest(ctx context.Context, nodes []*idleNode, until time.Time) error {
-	if !retry.Sleep(ctx, time.Until(until)-writebackDelay) {
-		return ctx.Err()
-	}
-	for _, n := range nodes {
-		if err := n.emptyJournals(ctx); err != nil {
-			return fmt.Errorf("the node with %s: %w", n.idleCase, err)
-		}
-	}
-	if !retry.Sleep(ctx, writebackDelay) {
-		return ctx.Err()
-	}
-	return nil
 }
 
 func (o options) cases() []idleCase {
