@@ -24,25 +24,12 @@ func TestIdleBudget(t *testing.T) {
 		// The first periods may include the end of the start, and any period a compaction.
 		period, attempts = time.Minute, 4
 	)
-	binary := filepath.Join(testenv.RuntimeDir(t), "..", "holdfast")
-	testenv.Need(t, "root", "loop", "mkfs.ext4", "fsfreeze", "nsenter", "ip", "iptables", binary)
-	n, err := startIdle(t.Context(), binary, idleCase{pods: replicas})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.remove(); err != nil {
-			t.Error(err)
-		}
-	})
+	n := startTestNode(t, idleCase{pods: replicas})
 	if err := n.startOperator(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
 	for range attempts {
-		if err := n.emptyJournals(t.Context()); err != nil {
-			t.Fatal(err)
-		}
 		used, err := n.measure(t.Context(), period, period)
 		if err != nil {
 			t.Fatal(err)
@@ -54,4 +41,21 @@ func TestIdleBudget(t *testing.T) {
 		}
 	}
 	t.Errorf("no period was within %d wake-ups a second and %d flushes", maxWakeups, maxFlushes)
+}
+
+// startTestNode starts a node that is removed when the test ends.
+func startTestNode(t *testing.T, c idleCase) *idleNode {
+	t.Helper()
+	binary := filepath.Join(testenv.RuntimeDir(t), "..", "holdfast")
+	testenv.Need(t, "root", "loop", "mkfs.ext4", "nsenter", "ip", "iptables", binary)
+	n, err := startIdle(t.Context(), binary, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.remove(); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
 }

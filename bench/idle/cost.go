@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -149,21 +148,15 @@ func (n *idleNode) containerProcess() (int, error) {
 	return 0, errors.New("no container runs")
 }
 
-// emptyJournals freezes and thaws the filesystems, so that earlier metadata is not written during the period.
-func (n *idleNode) emptyJournals(ctx context.Context) error {
-	for _, dir := range []string{diskDir, podLogsDir} {
-		for _, step := range []string{"--freeze", "--unfreeze"} {
-			if out, err := exec.CommandContext(context.WithoutCancel(ctx), "fsfreeze", step, n.proc("root"+dir)).CombinedOutput(); err != nil {
-				return fmt.Errorf("fsfreeze %s: %w: %s", step, err, out)
-			}
-		}
-	}
-	return nil
-}
-
 // measure observes the node for a period, and then checks that it still works. It measures the CPU and
 // the wake-ups only during the first cpuPeriod.
+//
+// The period begins and ends with a sync. So a write counts in the period in which the node made it, however
+// long the kernel would have kept it in the page cache.
 func (n *idleNode) measure(ctx context.Context, cpuPeriod, period time.Duration) (cost, error) {
+	if err := n.syncDisks(); err != nil {
+		return cost{}, err
+	}
 	before, err := n.read()
 	if err != nil {
 		return cost{}, err
@@ -173,11 +166,20 @@ func (n *idleNode) measure(ctx context.Context, cpuPeriod, period time.Duration)
 			return cost{}, err
 		}
 	}
-	early, err := n.readAt(ctx, before.at.Add(cpuPeriod))
+	if !retry.Sleep(ctx, time.Until(before.at.Add(cpuPeriod))) {
+		return cost{}, ctx.Err()
+	}
+	early, err := n.read()
 	if err != nil {
 		return cost{}, err
 	}
-	after, err := n.readAt(ctx, before.at.Add(period))
+	if !retry.Sleep(ctx, time.Until(before.at.Add(period))) {
+		return cost{}, ctx.Err()
+	}
+	if err := n.syncDisks(); err != nil {
+		return cost{}, err
+	}
+	after, err := n.read()
 	if err != nil {
 		return cost{}, err
 	}
@@ -189,13 +191,8 @@ func (n *idleNode) measure(ctx context.Context, cpuPeriod, period time.Duration)
 	}
 	used := after.since(before).withCPUOf(early.since(before))
 	used.idleCase = n.idleCase
+	// The flushes of the last sync are not the node's.
+	used.counts[flushCount]--
+	used.counts[logFlushCount]--
 	return used, nil
-}
-
-// readAt waits until a time, and then reads the node's counters.
-func (n *idleNode) readAt(ctx context.Context, at time.Time) (counters, error) {
-	if !retry.Sleep(ctx, time.Until(at)) {
-		return counters{}, ctx.Err()
-	}
-	return n.read()
 }

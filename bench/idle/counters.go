@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
@@ -136,19 +134,6 @@ func readStatus(dir string) (name string, fields map[string]float64) {
 	return name, fields
 }
 
-// deviceStat returns the counters of the block device that holds a directory of the node.
-func (n *idleNode) deviceStat(dir string) (written, flushes int64, err error) {
-	var disk unix.Stat_t
-	if err := unix.Stat(n.proc("root"+dir), &disk); err != nil {
-		return 0, 0, fmt.Errorf("find the block device of %s: %w", dir, err)
-	}
-	stat, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(disk.Dev), unix.Minor(disk.Dev)))
-	if err != nil {
-		return 0, 0, err
-	}
-	return parseBlockStat(string(stat))
-}
-
 // cpu returns the CPU time of the host without that of its pods.
 func (n *idleNode) cpu() (time.Duration, error) {
 	all, err := n.usage()
@@ -168,19 +153,4 @@ func (n *idleNode) cpu() (time.Duration, error) {
 		nanos -= pods.CPU.N
 	}
 	return time.Duration(nanos), nil
-}
-
-// parseBlockStat parses /sys/block/DEVICE/stat; see the kernel's Documentation/block/stat.rst.
-func parseBlockStat(text string) (written, flushes int64, err error) {
-	const sectorsField, flushesField, sectorSize = 6, 15, 512
-	fields := strings.Fields(text)
-	if len(fields) <= flushesField {
-		return 0, 0, fmt.Errorf("the block device's stats %q do not count flushes; Linux 5.5 does", text)
-	}
-	sectors, err := strconv.ParseInt(fields[sectorsField], 10, 64)
-	if err != nil {
-		return 0, 0, err
-	}
-	flushes, err = strconv.ParseInt(fields[flushesField], 10, 64)
-	return sectors * sectorSize, flushes, err
 }

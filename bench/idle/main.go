@@ -11,6 +11,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // manyPods is the size of the node with pods.
@@ -36,7 +38,6 @@ type options struct {
 	docs         bool
 	settle, idle time.Duration
 	cpuPeriod    time.Duration
-	writeback    time.Duration // no flag: see writebackDelay
 	files        int
 	inUse        bool
 	limits       limitRange
@@ -63,7 +64,7 @@ func run(ctx context.Context) error {
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure, beside its directory runtime")
 	flag.BoolVar(&o.docs, "docs", false, "write the table into docs/performance.md")
-	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period, to which the host's writeback delay is added; a node compacts its store and takes a snapshot ten minutes after its start")
+	flag.DurationVar(&o.settle, "settle", 11*time.Minute, "rest before the idle period; a node compacts its store and takes a snapshot ten minutes after its start, and the events of its start expire after an hour")
 	flag.DurationVar(&o.idle, "idle", 30*time.Minute, "length of the idle period; 0 skips it. The usage history is written every 30 minutes")
 	flag.DurationVar(&o.cpuPeriod, "cpu-period", 4*time.Minute, "for how much of the idle period the CPU is measured; an idle Go process collects garbage every two minutes")
 	flag.IntVar(&o.files, "files", 0, "also measure a node with this many files in one container")
@@ -80,12 +81,15 @@ func run(ctx context.Context) error {
 	if o.bin, err = filepath.Abs(o.bin); err != nil {
 		return err
 	}
-	if o.writeback, err = writebackDelay(os.DirFS("/proc/sys/vm")); err != nil {
+	// The longer the kernel keeps dirty pages, the more writes to one block it merges.
+	expiry, err := os.ReadFile("/proc/sys/vm/dirty_expire_centisecs")
+	if err != nil {
 		return err
 	}
 	cfg := page.Config{
 		Part: "idle", VersionCommand: []string{o.bin, "version"},
-		Method: fmt.Sprintf("After %.0f minutes of rest, CPU and wake-ups over %.0f minutes, and writes over %.0f.", (o.settle + o.writeback).Minutes(), o.cpuPeriod.Minutes(), o.idle.Minutes()),
+		Method: fmt.Sprintf("After %.0f minutes of rest, CPU and wake-ups over %.0f minutes, and writes over %.0f, with `vm.dirty_expire_centisecs=%s`.",
+			o.settle.Minutes(), o.cpuPeriod.Minutes(), o.idle.Minutes(), bytes.TrimSpace(expiry)),
 	}
 	if o.docs {
 		cfg.File = "docs/performance.md"
@@ -131,8 +135,8 @@ func measure(ctx context.Context, o options) (r results, err error) {
 	if len(nodes) == 0 {
 		return r, nil
 	}
-	if err := rest(ctx, nodes, settled, o.writeback); err != nil {
-		return r, err
+	if !retry.Sleep(ctx, time.Until(settled)) {
+		return r, ctx.Err()
 	}
 
 	say("idle until %s; the host must stay quiet until %s", time.Now().Add(o.idle).Format(time.TimeOnly), time.Now().Add(o.cpuPeriod).Format(time.TimeOnly))
