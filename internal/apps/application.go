@@ -39,7 +39,7 @@ type application struct {
 
 	// forward checks the pending change, and back a rollback. Each may be nil.
 	forward, back *check
-	// growing are the servers that request more since the last change; see [preflight.Request.Admitted].
+	// growing are the workloads that request more since the last change; see [preflight.Request.Admitted].
 	growing []manifest.Document
 	// lastHold is what held the pending edit when the application was suspended, which ends its checks.
 	lastHold hold
@@ -122,7 +122,9 @@ func (a *application) onActivated() {
 
 // userOf returns a workload of another application than a, or nil if there is none or it waits for the owner.
 func (c *Controller) userOf(a *application, object health.Object) *rollout.User {
-	isIt := func(d manifest.Document) bool { return rollout.IsServer(d.Key) && rollout.ObjectOf(d.Key) == object }
+	isIt := func(d manifest.Document) bool {
+		return rollout.IsLongRunning(d.Key) && rollout.ObjectOf(d.Key) == object
+	}
 	for _, other := range c.apps {
 		if other == a || !slices.ContainsFunc(other.objects, isIt) {
 			continue

@@ -28,27 +28,27 @@ func historyOf(name string, r *revision.Record) datacheck.History {
 	return h
 }
 
-// onRolledBack is onActivated for a rollback. The stores that it leaves will lack what the restored revision writes, so they
+// onRolledBack is onActivated for a rollback. The volumes that it leaves will lack what the restored revision writes, so they
 // are unfinished copies again.
 func (a *application) onRolledBack(rollback rollout.Edit) {
-	all := slices.Concat(a.AwaitedStores, datacheck.Targets(rollout.Edit{Before: rollback.After, After: rollback.Before}))
-	a.AwaitedStores = sets.List(sets.New(all...))
+	all := slices.Concat(a.AwaitedVolumes, datacheck.Targets(rollout.Edit{Before: rollback.After, After: rollback.Before}))
+	a.AwaitedVolumes = sets.List(sets.New(all...))
 	a.keepStoppedData(rollback.After)
 	a.onActivated()
 }
 
-// reviewAwaitedStores ends a move once its edit has been applied. After a rollback or an undo the owner may make the
+// reviewAwaitedVolumes ends a move once its edit has been applied. After a rollback or an undo the owner may make the
 // same move again, and the copy from the first attempt is then outdated.
-func (a *application) reviewAwaitedStores(f revision.Facts) {
+func (a *application) reviewAwaitedVolumes(f revision.Facts) {
 	f.Requested = revision.NoChange
 	if f.Source == "" || a.Change(f) == revision.Edited {
 		return
 	}
 	a.waived = ""
-	if len(a.AwaitedStores) > 0 && a.Active.Digest() == f.Source {
+	if len(a.AwaitedVolumes) > 0 && a.Active.Digest() == f.Source {
 		inUse := rollout.MountsOf(a.objects...)
-		a.AwaitedStores = slices.DeleteFunc(slices.Clone(a.AwaitedStores), func(store poddata.Location) bool {
-			return slices.ContainsFunc(inUse, func(m poddata.Mount) bool { return m.Location != "" && m.Location.Overlaps(store) })
+		a.AwaitedVolumes = slices.DeleteFunc(slices.Clone(a.AwaitedVolumes), func(volume poddata.Location) bool {
+			return slices.ContainsFunc(inUse, func(m poddata.Mount) bool { return m.Location != "" && m.Location.Overlaps(volume) })
 		})
 	}
 }
@@ -60,7 +60,7 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 		return
 	}
 	if a.Phase == revision.Good {
-		a.AwaitedStores = a.Awaited() // which outlast the entries
+		a.AwaitedVolumes = a.Awaited() // which outlast the entries
 	}
 	// Running checks share the slice.
 	a.Active.LeftBehind = slices.DeleteFunc(slices.Clone(a.Active.LeftBehind), func(l datacheck.LeftBehind) bool {

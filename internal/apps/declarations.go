@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
-// Declarations returns the servers of the active revisions, or nil until they are known. It is safe for concurrent use.
+// Declarations returns the long-running workloads of the active revisions, or nil until they are known. It is safe for concurrent use.
 func (c *Controller) Declarations() *writers.Declarations { return c.declarations.Load() }
 
 // publishDeclarations must precede the application of a revision, so that its pods are judged by it.
@@ -20,7 +20,7 @@ func (c *Controller) publishDeclarations() {
 	}
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
 	declare := func(d manifest.Document, release types.NamespacedName, pending bool) {
-		if rollout.IsServer(d.Key) {
+		if rollout.IsLongRunning(d.Key) {
 			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
 		}
 	}
@@ -28,7 +28,7 @@ func (c *Controller) publishDeclarations() {
 	for _, a := range c.sorted() {
 		for _, d := range a.documents() {
 			if c.cfg.Charts == nil || !helmchart.IsChart(d) {
-				declare(d, types.NamespacedName{}, rollout.IsServer(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
+				declare(d, types.NamespacedName{}, rollout.IsLongRunning(d.Key) && !a.isSuspended() && !c.cfg.Applier.IsApplied(d))
 				continue
 			}
 

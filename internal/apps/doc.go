@@ -8,7 +8,7 @@
 //	pinning, rollout                     resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
 //	helmerror, secretfiles               keep secrets out of Helm's errors, and warn of files that expose them
-//	writers                              lets only one server write some data
+//	writers                              lets only one workload write some data
 //	manifestdiff                         previews a change
 //
 // Only the state machine chooses a revision; the applier and Helm converge on it. The outcome of a change
@@ -25,7 +25,7 @@
 //	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
 //	first.go        the checks of a first revision; downloads.go: which application waits for which image
-//	publish.go      what is applied, frozen and retained; declarations.go: the servers, for package writers
+//	publish.go      what is applied, frozen and retained; declarations.go: the workloads, for package writers
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go

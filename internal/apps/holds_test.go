@@ -70,9 +70,9 @@ func TestEveryCallerHolds(t *testing.T) {
 			n.checks.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, apierrors.NewBadRequest("no") }
 		}},
 		"capacity": {want: "would not fit", callers: everyCaller, prepare: func(n *holdNode) {
-			n.serve(n.server("other", "cpu: 500m", "cpu: 1800m", "/data}", "/other}"))
+			n.serve(n.workload("other", "cpu: 500m", "cpu: 1800m", "/data}", "/other}"))
 		}},
-		"another writer": {want: "the new pod would wait", callers: everyCaller, prepare: func(n *holdNode) { n.serve(n.server("other")) }},
+		"another writer": {want: "the new pod would wait", callers: everyCaller, prepare: func(n *holdNode) { n.serve(n.workload("other")) }},
 		"a hostPath": {want: "films does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, os.Rename(n.dir+"/films", n.dir+"/flims"))
 		}},
@@ -92,7 +92,7 @@ func TestEveryCallerHolds(t *testing.T) {
 						tc.prepare(n)
 					}
 
-					got := n.try(caller, n.server("db", cmp.Or(tc.old, "value: first"), cmp.Or(tc.new, "value: second")))
+					got := n.try(caller, n.workload("db", cmp.Or(tc.old, "value: first"), cmp.Or(tc.new, "value: second")))
 					if !slices.Contains(strings.Fields(tc.callers), caller) {
 						if got != "" {
 							t.Errorf("got %q, want the change to go ahead", got)
@@ -134,7 +134,7 @@ func TestEditsOfOneCommit(t *testing.T) {
 						time.Sleep(time.Second)
 						return nil, nil
 					}
-					got := n.try(caller, n.server("db", "cpu: 500m", "cpu: "+cpu), n.server("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
+					got := n.try(caller, n.workload("db", "cpu: 500m", "cpu: "+cpu), n.workload("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
 					if strings.Count(got, "would not fit") != want {
 						t.Errorf("got %q, want %d held", got, want)
 					}
@@ -147,11 +147,11 @@ func TestEditsOfOneCommit(t *testing.T) {
 func TestAdmittedEditHoldsNoEditThatNeedsNoMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t, "web")
-		web := n.server("web", "spec: {selector", "spec: {replicas: 4, selector", "image: db", "image: web")
-		n.write(n.server("db"), web)
+		web := n.workload("web", "spec: {selector", "spec: {replicas: 4, selector", "image: db", "image: web")
+		n.write(n.workload("db"), web)
 		time.Sleep(2 * quietTime)
 		testkit.Must(t, n.Stop(t.Context(), "db"))
-		if got := n.try("start", n.server("db", "value: first", "value: second"), web); got != "" {
+		if got := n.try("start", n.workload("db", "value: first", "value: second"), web); got != "" {
 			t.Errorf("got %q, want the edit applied", got)
 		}
 	})
@@ -177,9 +177,9 @@ func TestHoldOutlastsTheServingPod(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := startHoldNode(t)
 					if isOnTrial {
-						n.try("edit", n.server("db", "value: first", "value: second"))
+						n.try("edit", n.workload("db", "value: first", "value: second"))
 					}
-					n.try("edit", n.server("db", "/films, type", "/flims, type"))
+					n.try("edit", n.workload("db", "/films, type", "/flims, type"))
 					testkit.Must(t, interrupt(n))
 					time.Sleep(2 * maxBackoff)
 					if held := *n.held.Load(); len(held) != 1 {
@@ -195,7 +195,7 @@ func TestDiffCountsTheRoomThatOtherEditsMake(t *testing.T) {
 	for cpu, want := range map[string]int{"200m": 0, "400m": 1} {
 		synctest.Test(t, func(t *testing.T) {
 			n := startHoldNode(t, "web")
-			got := n.try("diff", n.server("db", "cpu: 500m", "cpu: 1700m"), n.server("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
+			got := n.try("diff", n.workload("db", "cpu: 500m", "cpu: 1700m"), n.workload("web", "cpu: 500m", "cpu: "+cpu, "image: db", "image: web"))
 			if strings.Count(got, "would not fit") != want {
 				t.Errorf("with %s for web: got %q, want %d held", cpu, got, want)
 			}
@@ -240,9 +240,9 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 		Report: func(held []manifest.Problem, _ []health.Problem) { n.held.Store(&held) },
 	})
 
-	docs := []manifest.Document{n.server("db")}
+	docs := []manifest.Document{n.workload("db")}
 	for _, name := range others {
-		docs = append(docs, n.server(name, "image: db", "image: "+name))
+		docs = append(docs, n.workload(name, "image: db", "image: "+name))
 	}
 	n.serve(docs...)
 	n.write(docs...)
@@ -268,8 +268,8 @@ func (n *holdNode) startAgent(cfg Config) {
 	n.t.Cleanup(n.stopAgent)
 }
 
-// server returns a StatefulSet in a file of its name, after replacements in its text.
-func (n *holdNode) server(name string, replacements ...string) manifest.Document {
+// workload returns a StatefulSet in a file of its name, after replacements in its text.
+func (n *holdNode) workload(name string, replacements ...string) manifest.Document {
 	n.t.Helper()
 	text := fmt.Sprintf(`{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: %s, namespace: default}, spec: {selector: {matchLabels: {a: b}}, template: {
   metadata: {labels: {a: b}}, spec: {securityContext: {runAsNonRoot: true},
@@ -284,7 +284,7 @@ func (n *holdNode) server(name string, replacements ...string) manifest.Document
 	return result.Documents[0]
 }
 
-// serve creates servers in the API, each with a ready pod.
+// serve creates workloads in the API, each with a ready pod.
 func (n *holdNode) serve(docs ...manifest.Document) {
 	n.t.Helper()
 	for _, d := range docs {

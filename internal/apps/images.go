@@ -27,11 +27,11 @@ import (
 // pinsAnnotation replaces the pods of a workload when only its digests change. It is in the pod template.
 const pinsAnnotation = "holdfast.dev/images-digest"
 
-// serverImages returns the images that are pinned: those of Deployments, StatefulSets and DaemonSets.
-func serverImages(docs ...manifest.Document) []rollout.Image {
+// pinnableImages returns the images that are pinned: those of Deployments, StatefulSets and DaemonSets.
+func pinnableImages(docs ...manifest.Document) []rollout.Image {
 	var images []rollout.Image
 	for _, d := range docs {
-		if rollout.IsServer(d.Key) {
+		if rollout.IsLongRunning(d.Key) {
 			images = append(images, rollout.ImagesOf(d)...)
 		}
 	}
@@ -60,7 +60,7 @@ func (a *application) desiredImages() []string {
 // refreshPins drops the pins of the images that a plan removes, and resolves the tags in p.refresh.
 func (c *Controller) refreshPins(ctx context.Context, p *plan) error {
 	var pins revision.Pins
-	for _, image := range serverImages(p.edit.After...) {
+	for _, image := range pinnableImages(p.edit.After...) {
 		digest := p.to.Pins.Get(image)
 		if digest != "" && slices.Contains(p.refresh, image.Container.Image) {
 			latest, err := c.resolveTag(ctx, p, image)
@@ -113,7 +113,7 @@ func (p *plan) unpin(images []rollout.Image) {
 func (p *plan) setPins(pins revision.Pins) {
 	p.to.Pins = pins
 	p.edit.Repinned = nil
-	for _, image := range serverImages(p.edit.After...) {
+	for _, image := range pinnableImages(p.edit.After...) {
 		if old := p.from.Pins.Get(image); old != "" && old != pins.Get(image) {
 			p.edit.Repinned = append(p.edit.Repinned, image.Document.Key)
 		}
@@ -141,7 +141,7 @@ func (c *Controller) pull(ctx context.Context, p *plan, images []rollout.Image) 
 		if err != nil {
 			return imageError(image, err)
 		}
-		if rollout.IsServer(image.Document.Key) {
+		if rollout.IsLongRunning(image.Document.Key) {
 			p.setPins(p.to.Pins.With(image, digest))
 		}
 	}
@@ -180,7 +180,7 @@ func imageError(image rollout.Image, err error) error {
 func (c *Controller) observeImages(ctx context.Context, a *application, s *rollout.Snapshot) (rolling, pinned bool, err error) {
 	pinned = true
 	for _, d := range a.objects {
-		if !rollout.IsServer(d.Key) || !c.cfg.Pins.Enabled() {
+		if !rollout.IsLongRunning(d.Key) || !c.cfg.Pins.Enabled() {
 			continue
 		}
 		template, pods := s.Current(d.Key)
@@ -218,7 +218,7 @@ func (c *Controller) observeImages(ctx context.Context, a *application, s *rollo
 // replaceLostPins records the images that a pod runs because those of its pins are lost. Otherwise each later
 // start would need the registry.
 func (c *Controller) replaceLostPins(a *application, d manifest.Document, pins, running pinning.Digests) {
-	for _, image := range serverImages(d) {
+	for _, image := range pinnableImages(d) {
 		tag := image.Container.Image
 		if pin := a.Active.Pins.Get(image); pin != "" && pin == pins[tag] && pin != running[tag] {
 			c.cfg.Log.Warn("a pinned image is lost; recording the image that runs", "name", a.name, "image", tag, "from", pin, "to", running[tag])
@@ -231,7 +231,7 @@ func (c *Controller) replaceLostPins(a *application, d manifest.Document, pins, 
 // learn pins the unpinned images of a workload to those that one of its pods runs. It reports whether the
 // pod runs another image than a pinned one.
 func (a *application) learn(d manifest.Document, running pinning.Digests) (outdated bool) {
-	for _, image := range serverImages(d) {
+	for _, image := range pinnableImages(d) {
 		switch pin, digest := a.Active.Pins.Get(image), running[image.Container.Image]; {
 		case pin == "":
 			a.Active.Pins = a.Active.Pins.With(image, digest)

@@ -59,7 +59,7 @@ func (c *Controller) mayBeInherited(a *application) bool {
 	})
 	return sharesChart || slices.ContainsFunc(docs, func(d manifest.Document) bool {
 		pod, _ := d.Pod()
-		return rollout.IsServer(d.Key) && pod != nil && slices.ContainsFunc(poddata.Written(d.Key.Namespace, &pod.Spec), func(l poddata.Location) bool {
+		return rollout.IsLongRunning(d.Key) && pod != nil && slices.ContainsFunc(poddata.Written(d.Key.Namespace, &pod.Spec), func(l poddata.Location) bool {
 			claim, _, _ := l.Claim()
 			_, isOwn := rollout.Find(docs, manifest.Key{Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name})
 			return !isOwn

@@ -30,7 +30,7 @@ func (c *Controller) publishPlaces() {
 	c.places.Store(&all)
 }
 
-// placesToKeep returns the places that an application keeps once the servers among objects are stopped. Only a stop
+// placesToKeep returns the places that an application keeps once the workloads among objects are stopped. Only a stop
 // during a hold keeps any, because the owner may be following the remedy of a move.
 func (c *Controller) placesToKeep(ctx context.Context, a *application, objects []manifest.Document) (workload.Places, error) {
 	places := a.KeptPlaces
@@ -43,19 +43,19 @@ func (c *Controller) placesToKeep(ctx context.Context, a *application, objects [
 		return nil, err
 	}
 	for _, d := range objects {
-		if rollout.IsServer(d.Key) {
+		if rollout.IsLongRunning(d.Key) {
 			places = places.With(rollout.WorkloadKey(d.Key), s.Pods())
 		}
 	}
 	return places, nil
 }
 
-// passPlaces gives the kept places of each server that an edit renames to its successor.
+// passPlaces gives the kept places of each workload that an edit renames to its successor.
 func (a *application) passPlaces(e rollout.Edit) {
 	added := e.Added()
 	for _, removed := range e.Removed() {
-		i := slices.IndexFunc(added, func(d manifest.Document) bool { return rollout.IsServer(d.Key) && preflight.IsRenamed(removed, d) })
-		if i >= 0 && rollout.IsServer(removed.Key) {
+		i := slices.IndexFunc(added, func(d manifest.Document) bool { return rollout.IsLongRunning(d.Key) && preflight.IsRenamed(removed, d) })
+		if i >= 0 && rollout.IsLongRunning(removed.Key) {
 			a.KeptPlaces = a.KeptPlaces.Renamed(rollout.WorkloadKey(removed.Key), rollout.WorkloadKey(added[i].Key))
 			added = slices.Delete(added, i, i+1)
 		}

@@ -17,7 +17,7 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := startHoldNode(t)
 			if isHeld {
-				n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
+				n.try("edit", n.workload("db", "cpu: 500m", "cpu: 3"))
 			}
 			testkit.Must(t, n.Stop(t.Context(), "db"))
 			time.Sleep(time.Hour)
@@ -25,7 +25,7 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 				t.Errorf("held: %t: keeps its place while it is stopped: got %t", isHeld, got)
 			}
 			testkit.Must(t, n.Start(t.Context(), "db"))
-			n.serve(n.server("db"))
+			n.serve(n.workload("db"))
 			time.Sleep(time.Minute)
 			if n.keepsPlace("db") {
 				t.Errorf("held: %t: it still keeps its place after the start", isHeld)
@@ -37,7 +37,7 @@ func TestOnlyAStopDuringAHoldKeepsThePlace(t *testing.T) {
 func TestKeptPlaceOutlastsTheAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
-		edited := n.server("db", "cpu: 500m", "cpu: 3")
+		edited := n.workload("db", "cpu: 500m", "cpu: 3")
 		n.try("edit", edited)
 		testkit.Must(t, n.Stop(t.Context(), "db"))
 
@@ -58,7 +58,7 @@ func TestRenamedWorkloadGetsTheKeptPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
 		renamed := func(replacements ...string) manifest.Document {
-			return n.server("db", append(replacements, "name: db,", "name: pg,")...)
+			return n.workload("db", append(replacements, "name: db,", "name: pg,")...)
 		}
 		if n.try("edit", renamed("/data}", "/typo}")) == "" {
 			t.Fatal("the edit is not held")
@@ -83,7 +83,7 @@ func TestRenamedWorkloadGetsTheKeptPlace(t *testing.T) {
 func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
-		db := n.server("db")
+		db := n.workload("db")
 		n.Update(manifestdir.Set{Documents: []manifest.Document{db}, Invalid: []manifestdir.InvalidFile{{File: db.File, Retains: []manifest.Key{db.Key}}}}, true)
 		testkit.Must(t, n.Stop(t.Context(), "db"))
 		time.Sleep(time.Minute)
@@ -96,9 +96,9 @@ func TestStopWithAnInvalidFileKeepsThePlace(t *testing.T) {
 func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
-		n.try("edit", n.server("db", "cpu: 500m", "cpu: 3"))
+		n.try("edit", n.workload("db", "cpu: 500m", "cpu: 3"))
 		testkit.Must(t, n.Stop(t.Context(), "db"))
-		n.write(n.server("db"))
+		n.write(n.workload("db"))
 		synctest.Wait()
 		if n.keepsPlace("db") {
 			t.Error("it still keeps its place")
@@ -109,7 +109,7 @@ func TestUndoingTheHeldEditFreesThePlace(t *testing.T) {
 func TestHeldEditTakesNoPlaceThatIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t, "web")
-		n.try("edit", n.server("db", "/films, type", "/flims, type"), n.server("web", "cpu: 500m", "cpu: 1800m", "image: db", "image: web"))
+		n.try("edit", n.workload("db", "/films, type", "/flims, type"), n.workload("web", "cpu: 500m", "cpu: 1800m", "image: db", "image: web"))
 		testkit.Must(t, n.Stop(t.Context(), "db"))
 		time.Sleep(2 * maxBackoff)
 		if web := n.Applications()[1]; web.Revision != 1 {

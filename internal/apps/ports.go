@@ -26,7 +26,7 @@ func (c *Controller) reservePorts(apps []*application) {
 			docs = append(docs, a.objects...)
 		}
 		// The pod of a Job holds its ports itself, and only while it runs.
-		docs = slices.DeleteFunc(docs, func(d manifest.Document) bool { return !rollout.IsServer(d.Key) && d.Key.Kind != "Service" })
+		docs = slices.DeleteFunc(docs, func(d manifest.Document) bool { return !rollout.IsLongRunning(d.Key) && d.Key.Kind != "Service" })
 		reservations = append(reservations, hostport.Reservation{
 			Application: a.name,
 			Requests:    c.cfg.Cluster.PortRequests(docs),

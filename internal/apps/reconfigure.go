@@ -48,7 +48,7 @@ func (c *Controller) reconfigure(ctx context.Context, a *application, s *rollout
 	deferred := sets.New[manifest.Key]()
 	for _, other := range c.apps {
 		if other.isPaused() || other.run == stopping {
-			for _, d := range other.servers() {
+			for _, d := range other.longRunning() {
 				deferred.Insert(d.Key)
 			}
 		}

@@ -228,7 +228,7 @@ func deferMoves(in *input, records map[string]*application) *input {
 func copyDocument(to, from *revision.Revision, d manifest.Document) {
 	to.Documents = append(rollout.Edit{Before: to.Documents, After: []manifest.Document{d}}.Removed(), d)
 	to.Charts = chartsOf(to.Documents, merged(from.Charts, to.Charts))
-	for _, image := range serverImages(d) {
+	for _, image := range pinnableImages(d) {
 		to.Pins = to.Pins.With(image, from.Pins.Get(image))
 	}
 }

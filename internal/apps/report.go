@@ -340,7 +340,7 @@ func (a *application) placeOf(object health.Object) manifest.Document {
 		i = slices.IndexFunc(docs, helmchart.IsChart)
 	}
 	if i < 0 {
-		i = slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.IsServer(d.Key) })
+		i = slices.IndexFunc(docs, func(d manifest.Document) bool { return rollout.IsLongRunning(d.Key) })
 	}
 	return docs[max(i, 0)]
 }

@@ -29,13 +29,13 @@ func (c *Controller) Restart(ctx context.Context, name string) error {
 		switch {
 		case a.run == stopped, a.run == stopping:
 			return a.checkRunning()
-		case len(a.servers()) == 0:
+		case len(a.longRunning()) == 0:
 			return errors.New("it has no Deployment, StatefulSet or DaemonSet")
 		case a.isPaused():
 			isPaused = true
 			p = planRestart(a)
 			// The other objects stay as kubectl has left them, and the images need not be the revision's.
-			p.edit.Before = slices.DeleteFunc(a.servers(), func(d manifest.Document) bool { return slices.Contains(a.StoppedWorkloads, d.Key) })
+			p.edit.Before = slices.DeleteFunc(a.longRunning(), func(d manifest.Document) bool { return slices.Contains(a.StoppedWorkloads, d.Key) })
 			p.edit.After = p.edit.Before
 			p.pulled = true
 			r = c.circumstances(a, p)
@@ -52,7 +52,7 @@ func (c *Controller) Restart(ctx context.Context, name string) error {
 	if problems := c.evaluate(ctx, &p, r, nil).problems; len(problems) > 0 {
 		return fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
 	}
-	return c.with(ctx, name, c.restartServers)
+	return c.with(ctx, name, c.restartWorkloads)
 }
 
 func planRestart(a *application) plan {
@@ -63,16 +63,16 @@ func planRestart(a *application) plan {
 	return p
 }
 
-// servers returns the Deployments, StatefulSets and DaemonSets of the active revision.
-func (a *application) servers() []manifest.Document {
-	return slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return !rollout.IsServer(d.Key) })
+// longRunning returns the Deployments, StatefulSets and DaemonSets of the active revision.
+func (a *application) longRunning() []manifest.Document {
+	return slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return !rollout.IsLongRunning(d.Key) })
 }
 
-// restartServers replaces all pods. A workload that is about to be created has none.
-func (c *Controller) restartServers(ctx context.Context, a *application) error {
+// restartWorkloads replaces all pods. A workload that is about to be created has none.
+func (c *Controller) restartWorkloads(ctx context.Context, a *application) error {
 	c.sweepDue = true
 	c.publishPins()
-	for _, d := range a.servers() {
+	for _, d := range a.longRunning() {
 		err := c.replacePods(ctx, d, restartAnnotation, time.Now().Format(time.RFC3339Nano))
 		if err != nil && !apierrors.IsNotFound(err) {
 			return err
@@ -83,7 +83,7 @@ func (c *Controller) restartServers(ctx context.Context, a *application) error {
 
 // observeRestarts notes each new "kubectl rollout restart", and reports whether one resolves a tag again.
 func (a *application) observeRestarts(s *rollout.Snapshot) bool {
-	for _, d := range a.servers() {
+	for _, d := range a.longRunning() {
 		id := revision.WorkloadID(d.Key)
 		template, _ := s.Current(d.Key)
 		if template == nil || template.Annotations[pinning.RestartedAtAnnotation] == a.Restarts[id] {
@@ -107,9 +107,9 @@ func (a *application) observeRestarts(s *rollout.Snapshot) bool {
 func planRepull(a *application, restarts map[string]string) plan {
 	p := planImages(a, nil)
 	p.edit = rollout.Edit{Before: a.objects, After: a.objects}
-	for _, d := range a.servers() {
+	for _, d := range a.longRunning() {
 		if _, restarted := restarts[revision.WorkloadID(d.Key)]; restarted {
-			p.unpin(serverImages(d))
+			p.unpin(pinnableImages(d))
 		}
 	}
 	return p

@@ -130,7 +130,7 @@ func (a *simApp) hasFiles(m simMount) bool {
 // and so is what follows from it.
 func (a *simApp) checkStartsWithData(p *simPod) {
 	if m := mountOf(&p.Spec); a.stateful && !a.leftData {
-		a.require(a.hasFiles(m) || m.path != dataPath, "no program starts on an empty store where it had data")
+		a.require(a.hasFiles(m) || m.path != dataPath, "no program starts on an empty volume where it had data")
 		a.require(!a.declaresVolume || m.path == dataPath, "no program starts without a volume at its VOLUME")
 	}
 }

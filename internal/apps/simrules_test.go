@@ -26,7 +26,7 @@ type ledger struct {
 	wasFailing, migrated bool
 	// rolledBack is the digest that the last rollback has given up.
 	rolledBack string
-	// leftData is set once an edit has given the application an empty store in a way that is not held.
+	// leftData is set once an edit has given the application an empty volume in a way that is not held.
 	leftData bool
 	// acknowledged are the records that were written during the present move.
 	acknowledged []string

@@ -26,7 +26,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	}
 
 	c.reviewLeftBehind(ctx, a)
-	a.reviewAwaitedStores(c.facts(a))
+	a.reviewAwaitedVolumes(c.facts(a))
 	a.reviewRequest()
 	c.releaseDuringDownload(a)
 	for {
@@ -144,7 +144,7 @@ func (c *Controller) applyChange(ctx context.Context, a *application, snapshot s
 	case revision.Updated:
 		a.answer(nil)
 	case revision.Restarted:
-		a.answer(c.restartServers(ctx, a))
+		a.answer(c.restartWorkloads(ctx, a))
 	case revision.Repulled:
 		a.Trial.Backdate()
 		a.Restarts = merged(a.Restarts, a.repulled)

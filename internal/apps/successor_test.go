@@ -41,8 +41,8 @@ func TestSuccessorByVolume(t *testing.T) {
 
 func TestSuccessorByChart(t *testing.T) {
 	const (
-		release = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %[1]s}, spec: {chart: "oci://example.com/%[2]s", set: {name: %[1]s}}}`
-		server  = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: kv}, spec: {selector: {matchLabels: {a: b}}, template: {
+		release  = `{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: %[1]s}, spec: {chart: "oci://example.com/%[2]s", set: {name: %[1]s}}}`
+		workload = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: kv}, spec: {selector: {matchLabels: {a: b}}, template: {
   metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}], volumes: [{name: v, %s}]}}}}`
 		claim = "persistentVolumeClaim: {claimName: kv}"
 	)
@@ -62,7 +62,7 @@ func TestSuccessorByChart(t *testing.T) {
 		c := &Controller{}
 		follow(c, only("kv", "redis"), "kv")
 		c.apps["kv"].Accept()
-		c.apps["kv"].objects = parser.Parse("rendered.yaml", fmt.Appendf(nil, server, tc.volume)).Documents
+		c.apps["kv"].objects = parser.Parse("rendered.yaml", fmt.Appendf(nil, workload, tc.volume)).Documents
 
 		follow(c, only("store", tc.chart))
 		if got := c.apps["store"].Active != nil; got != tc.want {

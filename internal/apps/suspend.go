@@ -77,7 +77,7 @@ func (c *Controller) Start(ctx context.Context, name string) error {
 }
 
 // StartWithoutData is Start for an owner who gives data up. The workloads start although their data is gone, and
-// the pending edit is applied although it starts them on empty stores. All other checks still apply.
+// the pending edit is applied although it starts them on empty volumes. All other checks still apply.
 func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 	if err := c.cfg.Rescan(ctx); err != nil {
 		return err

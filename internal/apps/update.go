@@ -71,7 +71,7 @@ func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageU
 		}
 	}
 
-	for _, image := range serverImages(p.edit.After...) {
+	for _, image := range pinnableImages(p.edit.After...) {
 		skipped := p.skipped.Get(image)
 		add(control.ImageUpdate{Image: image.Container.Image, From: p.from.Pins.Get(image), To: cmp.Or(skipped, p.to.Pins.Get(image)), Skipped: skipped != ""})
 	}

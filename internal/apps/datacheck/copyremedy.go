@@ -42,7 +42,7 @@ func WithoutDataRemedy(application string) string {
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
 // Nor has it any that would copy what another application writes, or replace the files of another workload.
-func (s *stores) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
+func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
 	stop, start := "holdfast stop "+shellword.Quote(e.Application), "holdfast start "+shellword.Quote(e.Application)
 	commands, isKnown := []string{stop}, true
 	writers, users := sets.New[string](), sets.New[string]()
@@ -86,9 +86,9 @@ func (s *stores) copyRemedy(ctx context.Context, e change, snapshot *rollout.Sna
 	return remedy
 }
 
-// earlierCopies returns the moves to a store that looks like a copy from before the edit, and that commands can
+// earlierCopies returns the moves to a volume that looks like a copy from before the edit, and that commands can
 // replace. They hold no edit, but the remedy must repeat them, because the old pod writes until the stop.
-func (s *stores) earlierCopies(ctx context.Context, e change, snapshot *rollout.Snapshot, switched []move) (copies []loss, others []move) {
+func (s *volumeView) earlierCopies(ctx context.Context, e change, snapshot *rollout.Snapshot, switched []move) (copies []loss, others []move) {
 	for _, m := range switched {
 		if len(m.to) == 1 {
 			l := loss{from: m.from, to: m.to[0], path: m.path}
@@ -103,9 +103,9 @@ func (s *stores) earlierCopies(ctx context.Context, e change, snapshot *rollout.
 	return copies, others
 }
 
-// ownCopies returns the step for the moves whose new store is not empty, or "". Its files may be other data, so the
+// ownCopies returns the step for the moves whose new volume is not empty, or "". Its files may be other data, so the
 // step has no command.
-func (s *stores) ownCopies(ctx context.Context, switched []move) string {
+func (s *volumeView) ownCopies(ctx context.Context, switched []move) string {
 	copies := sets.New[string]()
 	for _, m := range switched {
 		for _, to := range m.to {
@@ -120,18 +120,18 @@ func (s *stores) ownCopies(ctx context.Context, switched []move) string {
 	return "update " + strings.Join(sets.List(copies), ", and ") + " (or else the application loses all that it has written since that copy)"
 }
 
-// otherWriters names the workloads that may write either store of a loss although the application is stopped.
-func (s *stores) otherWriters(e change, snapshot *rollout.Snapshot, l loss) []string {
+// otherWriters names the workloads that may write either volume of a loss although the application is stopped.
+func (s *volumeView) otherWriters(e change, snapshot *rollout.Snapshot, l loss) []string {
 	mayRun := func(d manifest.Document) bool { return d.Key.Kind == "Pod" || snapshot.MayWrite(d.Key) }
 	return mountedBy(filter(e.Others, mayRun), func(m poddata.Mount) bool {
 		return m.WritesData() && (s.dirs.Overlap(m.Location, l.source()) || s.dirs.Overlap(m.Location, l.target()))
 	})
 }
 
-// usersOf names the workloads that mount a store or a part of it before the edit, even if they are stopped.
-func (s *stores) usersOf(e change, store poddata.Location) []string {
+// usersOf names the workloads that mount a volume or a part of it before the edit, even if they are stopped.
+func (s *volumeView) usersOf(e change, volume poddata.Location) []string {
 	return mountedBy(slices.Concat(e.Before, e.Others), func(m poddata.Mount) bool {
-		return m.Location != "" && s.dirs.Resolve(store).Contains(s.dirs.Resolve(m.Location))
+		return m.Location != "" && s.dirs.Resolve(volume).Contains(s.dirs.Resolve(m.Location))
 	})
 }
 
@@ -155,7 +155,7 @@ func (l loss) isCertain(all []loss) bool {
 
 // copyCommands returns the commands that make one location an exact copy of another, or none. An earlier copy is
 // set aside, because it may have files that the program has deleted since, such as a journal that it would replay.
-func (s *stores) copyCommands(ctx context.Context, from, to poddata.Location) []string {
+func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location) []string {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	oldClaim, oldPart, isFromClaim := from.Claim()
@@ -220,7 +220,7 @@ func copyOnHost(source, target string, old contents, isStale bool) []string {
 }
 
 // createClaim returns the commands that create a new claim ahead of its edit, with the fields that cannot change later.
-func (s *stores) createClaim(ctx context.Context, name types.NamespacedName) []string {
+func (s *volumeView) createClaim(ctx context.Context, name types.NamespacedName) []string {
 	if s.live[name] != nil {
 		return nil
 	}

@@ -1,21 +1,21 @@
 // Package datacheck applies the rule for edits of volumes:
 //
-//	Where the same image had data at a path, an edit is held if that path would get an empty store, or if it
+//	Where the same image had data at a path, an edit is held if that path would get an empty volume, or if it
 //	is a declared VOLUME that would get none.
 //
-// Files that then appear in that store release the edit only once the old pod has stopped, and if they lack none of
-// its writes. The same holds for a return to a store whose data has been moved. Any other switch or removal of a data
+// Files that then appear in that volume release the edit only once the old pod has stopped, and if they lack none of
+// its writes. The same holds for a return to a volume whose data has been moved. Any other switch or removal of a data
 // mount is applied, and leaves data behind. The rule uses only what the owner has declared and what the node can see:
 // a database cannot be recognized.
 //
 //	moves.go        which containers no longer have which data; pure
-//	stores.go       what is in a claim or a directory
-//	outdated.go     whether a store is a copy, and whether that lacks a write
+//	volumes.go      what is in a claim or a directory
+//	outdated.go     whether a volume is a copy, and whether that lacks a write
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data
 //
-// The package changes and stores nothing. It starts a goroutine only to read a host directory.
+// The package changes and saves nothing. It starts a goroutine only to read a host directory.
 package datacheck
 
 import (
@@ -53,7 +53,7 @@ type History struct {
 	Digest func(rollout.Image) string
 	// LeftBehind is what earlier edits have left behind.
 	LeftBehind []LeftBehind
-	// Awaited are the stores that were empty at an earlier check of the pending edit, or that a rollback or a move
+	// Awaited are the volumes that were empty at an earlier check of the pending edit, or that a rollback or a move
 	// has left. Their files are an unfinished copy.
 	Awaited []poddata.Location
 	// Stopped is where the application had data when it was stopped.
@@ -98,7 +98,7 @@ type loss struct {
 
 func (l loss) source() poddata.Location { return l.from.dataAt(l.path) }
 
-// target is "" if the container gets no store that outlives its pod.
+// target is "" if the container gets no volume that outlives its pod.
 func (l loss) target() poddata.Location { return l.to.dataAt(l.path) }
 
 // Check checks an edit. It finds no VOLUME in an image that has not been pulled.
@@ -108,7 +108,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	if len(moves) == 0 && len(e.LeftBehind) == 0 {
 		return Result{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
 	}
-	stores, err := c.readStores(ctx, slices.Concat(e.Expected, e.After))
+	volumes, err := c.readVolumes(ctx, slices.Concat(e.Expected, e.After))
 	if err != nil {
 		return Result{}, err
 	}
@@ -121,20 +121,20 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	var losses []loss
 	var left, switched []move
 	for _, m := range moves {
-		if m.isVoid(stores.dirs) || !stores.isBound(m.data()) {
+		if m.isVoid(volumes.dirs) || !volumes.isBound(m.data()) {
 			continue
 		}
 		source := m.from.mountAt(m.path).Location // unlike m.data(), it has no subPathExpr
 		if m.isInner {
 			source = m.data()
 		}
-		old := stores.inspect(ctx, source)
+		old := volumes.inspect(ctx, source)
 		if !e.hadData(m, old, snapshot) {
 			continue
 		}
 
 		isLive := old != absent && snapshot.MayWrite(m.from.id.workload)
-		lost, err := stores.lossOf(ctx, e, m, isLive)
+		lost, err := volumes.lossOf(ctx, e, m, isLive)
 		if err != nil {
 			return Result{}, err
 		}
@@ -145,7 +145,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		isComplete := false
 		if len(lost) == 0 && old != absent {
 			switched = append(switched, m)
-			m.isMoved, isComplete = stores.hasArrived(ctx, e, m, isLive)
+			m.isMoved, isComplete = volumes.hasArrived(ctx, e, m, isLive)
 		}
 		m.isQuiet = old == emptyDir || isComplete
 		if old == absent {
@@ -161,10 +161,10 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		}
 	}
 	if len(losses) > 0 {
-		remedy := undoRemedy + stores.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
-		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", stores.describe(ctx, losses), remedy)}
+		remedy := undoRemedy + volumes.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, losses), remedy)}
 	}
-	found.LeftBehind = e.leftBehind(left, stores.dirs)
+	found.LeftBehind = e.leftBehind(left, volumes.dirs)
 	return found, nil
 }
 
@@ -203,25 +203,25 @@ func (e change) hadData(m move, old contents, s *rollout.Snapshot) bool {
 }
 
 // lossOf returns the loss that a move causes, or none. isLive says whether the old pod may still write its data.
-func (s *stores) lossOf(ctx context.Context, e change, m move, isLive bool) ([]loss, error) {
+func (s *volumeView) lossOf(ctx context.Context, e change, m move, isLive bool) ([]loss, error) {
 	var losses []loss
 	for _, to := range m.to {
 		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
 			return nil, nil
 		}
-		volumes, err := s.checker.declaredVolumes(ctx, e, to)
+		declared, err := s.checker.declaredVolumes(ctx, e, to)
 		if err != nil {
 			return nil, err
 		}
 
-		paths := filter(volumes, func(volume string) bool {
+		paths := filter(declared, func(volume string) bool {
 			return poddata.Mount{Path: m.path}.Contains(volume) && m.from.mountAt(volume).Path == m.from.mountAt(m.path).Path
 		})
 		if !m.isInner {
 			paths = slices.Insert(paths, 0, m.path)
 		}
 		i := slices.IndexFunc(paths, func(at string) bool {
-			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(volumes, at), isLive)
+			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(declared, at), isLive)
 		})
 		if i < 0 {
 			return nil, nil
@@ -234,9 +234,9 @@ func (s *stores) lossOf(ctx context.Context, e change, m move, isLive bool) ([]l
 func isScaledToZero(d manifest.Document) bool { return rollout.ReplicasOf(d) == 0 }
 
 // startsWithout reports whether a possible loss is certain.
-func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared, isLive bool) bool {
+func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDeclared, isLive bool) bool {
 	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
-	// The program certainly looks at a VOLUME, even if that is now only a part of the store.
+	// The program certainly looks at a VOLUME, even if that is now only a part of the volume.
 	isPart := isDeclared && now.Location != "" && now.Path != l.path && !now.PerPod && !old.PerPod
 	if isPart && (old.Path == l.path || s.inspect(ctx, l.from.dataAt(l.path)) == filledDir) {
 		old.Location, now.Location = l.from.dataAt(l.path), l.to.dataAt(l.path)
@@ -245,7 +245,7 @@ func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared
 	isAwaited := s.isAwaited(e, l.target())
 	wasMoved := slices.ContainsFunc(e.LeftBehind, func(left LeftBehind) bool { return left.Moved && left.Data == l.target() })
 	switch {
-	case !isStore(now):
+	case !isDataVolume(now):
 		return isDeclared && !e.Restores
 	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
 		return false
@@ -258,10 +258,10 @@ func (s *stores) startsWithout(ctx context.Context, e change, l loss, isDeclared
 	}
 }
 
-// hasArrived reports whether the data of a move that is not held has been copied or moved to its new store, and
-// whether the node has seen that no write is missing there. It cannot see that of a network volume, or of a store that
+// hasArrived reports whether the data of a move that is not held has been copied or moved to its new volume, and
+// whether the node has seen that no write is missing there. It cannot see that of a network volume, or of a volume that
 // is too large to compare.
-func (s *stores) hasArrived(ctx context.Context, e change, m move, isLive bool) (isMoved, isComplete bool) {
+func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bool) (isMoved, isComplete bool) {
 	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
 		return false, false
 	}
@@ -280,14 +280,14 @@ func (s *stores) hasArrived(ctx context.Context, e change, m move, isLive bool) 
 }
 
 // isAwaited reports whether a location is in one of [History.Awaited], under any name.
-func (s *stores) isAwaited(e change, l poddata.Location) bool {
+func (s *volumeView) isAwaited(e change, l poddata.Location) bool {
 	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
 }
 
-// isStore reports false for no mount, and for that of a ConfigMap, a Secret and the like.
-func isStore(m poddata.Mount) bool { return m.Location != "" || m.Writable }
+// isDataVolume reports false for no mount, and for that of a ConfigMap, a Secret and the like.
+func isDataVolume(m poddata.Mount) bool { return m.Location != "" || m.Writable }
 
-// mayCopy reports whether the edit brings an init container or a Job that can read the old data and write the new store.
+// mayCopy reports whether the edit brings an init container or a Job that can read the old data and write the new volume.
 func (e change) mayCopy(l loss) bool {
 	target, before := l.to.mountAt(l.path), containersOf(e.Before...)
 	return slices.ContainsFunc(containersOf(e.After...), func(c container) bool {
@@ -327,13 +327,13 @@ func (c *Checker) declaredVolumes(ctx context.Context, e change, of container) (
 }
 
 // describe returns the message for losses. It is reported at the workload of the first.
-func (s *stores) describe(ctx context.Context, losses []loss) string {
+func (s *volumeView) describe(ctx context.Context, losses []loss) string {
 	var facts []string
 	for _, l := range losses {
 		now := l.to.mountAt(l.path)
 		effect := fmt.Sprintf("would start on the empty %s at %s", l.target(), l.path)
 		switch {
-		case !isStore(now):
+		case !isDataVolume(now):
 			effect = fmt.Sprintf("would have no volume at %s, which its image declares as a VOLUME", l.path)
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)

@@ -249,7 +249,7 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 		"a temporary volume":  {"emptyDir", "", "undo or correct the edit; or, to start without"},
 		"a typo after mv":     {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
 		"a directory per pod": {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
-		"a store with other files": {"host:other", "mkdir other; touch other/film", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
+		"a volume with other files": {"host:other", "mkdir other; touch other/film", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
 			`(or else the application loses all that it has written since that copy), and only then run "holdfast start shop"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -287,13 +287,13 @@ func TestRemedyForSharedData(t *testing.T) {
 		// want is a part of a remedy without commands, or "" for commands.
 		want string
 	}{
-		"it writes the old store":     {"host:old", false, stopIt},
+		"it writes the old volume":    {"host:old", false, stopIt},
 		"it writes a part of it":      {"host:old/part", false, stopIt},
-		"it writes the new store":     {"host:new", false, stopIt},
+		"it writes the new volume":    {"host:new", false, stopIt},
 		"it has moved and is stopped": {"host:new", true, keepFiles},
-		"it reads the new store":      {"host:new,readOnly: true", false, keepFiles},
+		"it reads the new volume":     {"host:new,readOnly: true", false, keepFiles},
 		"it is stopped":               {"host:old", true, ""},
-		"it reads the old store":      {"host:old,readOnly: true", false, ""},
+		"it reads the old volume":     {"host:old,readOnly: true", false, ""},
 		"it has other data":           {"host:older", false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -545,14 +545,14 @@ func TestCopyThatCannotBeComparedLeavesAWarning(t *testing.T) {
 	after := runs("app", "app", "/data=nfs:b")
 	history := History{Awaited: Targets(rollout.Edit{Before: n.applied, After: n.parse(after)})}
 	if got := n.outcome(n.check(history, after)); len(history.Awaited) == 0 || !strings.HasPrefix(got, "warned") {
-		t.Errorf("with the awaited stores %v: got %q, want a warning", history.Awaited, got)
+		t.Errorf("with the awaited volumes %v: got %q, want a warning", history.Awaited, got)
 	}
 }
 
 func TestComparisonAfterATimeoutGetsTheWholeTime(t *testing.T) {
 	source, target := poddata.HostPath(t.TempDir()), poddata.HostPath(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		s := &stores{checker: &Checker{}}
+		s := &volumeView{checker: &Checker{}}
 		for _, takes := range []time.Duration{2 * dirTimeout, dirTimeout / 2} {
 			got := s.compare(t.Context(), source, target, func(ctx context.Context, _, _ string) (bool, error) {
 				select {

@@ -21,7 +21,7 @@ type LeftBehind struct {
 	Object manifest.Key     `json:"object,omitzero"`
 	Key    string           `json:"key,omitempty"`
 	Since  time.Time        `json:"since"`
-	// Moved is set if Data has been copied or moved to the store that replaces it, so that a return is a move too.
+	// Moved is set if Data has been copied or moved to the volume that replaces it, so that a return is a move too.
 	Moved bool `json:"moved,omitempty"`
 	// Quiet is set if the entry needs no warning: the move has lost no write, or Data has no file.
 	Quiet bool `json:"quiet,omitempty"`
@@ -123,14 +123,14 @@ func mountedKeys(docs []manifest.Document) []LeftBehind {
 // Review returns the entries whose claim or directory still exists. It updates [LeftBehind.Quiet], because a program
 // may write its first file when it stops. Review may wait for a dead mount.
 func (c *Checker) Review(ctx context.Context, left []LeftBehind) (remaining []LeftBehind, _ error) {
-	stores, err := c.readStores(ctx, nil)
+	volumes, err := c.readVolumes(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	for _, l := range left {
-		found := stores.inspect(ctx, l.Data)
+		found := volumes.inspect(ctx, l.Data)
 		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr
-		if l.Data == "" || (stores.isBound(l.Data) && (isPerPod || found != absent)) {
+		if l.Data == "" || (volumes.isBound(l.Data) && (isPerPod || found != absent)) {
 			l.Quiet = (l.Quiet && l.Moved) || found == emptyDir
 			remaining = append(remaining, l)
 		}

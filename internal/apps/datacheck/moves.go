@@ -89,7 +89,7 @@ func (c container) hasSameTask(other container) bool {
 // renamedTo returns those among the added containers that most likely continue to run c's image.
 func (c container) renamedTo(added []container) []container {
 	candidates := filter(added, func(other container) bool {
-		hasSameRole := other.isInit == c.isInit && rollout.IsServer(other.id.workload) == rollout.IsServer(c.id.workload)
+		hasSameRole := other.isInit == c.isInit && rollout.IsLongRunning(other.id.workload) == rollout.IsLongRunning(c.id.workload)
 		return hasSameRole && other.id.replica == c.id.replica && other.hasSameImage(c)
 	})
 	for _, isLikelier := range []func(container) bool{
@@ -169,7 +169,7 @@ func (m move) isVoid(dirs poddata.Directories) bool {
 	return slices.ContainsFunc(m.to, func(to container) bool { return dirs.Resolve(to.dataAt(m.path)) == dirs.Resolve(m.data()) })
 }
 
-// Targets returns the stores that an edit puts at the paths where containers had other data.
+// Targets returns the volumes that an edit puts at the paths where containers had other data.
 func Targets(e rollout.Edit) []poddata.Location {
 	var targets []poddata.Location
 	for _, m := range movesBetween(containersOf(e.Before...), containersOf(e.After...)) {

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
-// compare runs a comparison of two stores. It reports false if the node cannot see both, or has no result in time.
-func (s *stores) compare(ctx context.Context, from, to poddata.Location, comparison func(ctx context.Context, source, target string) (bool, error)) bool {
+// compare runs a comparison of two volumes. It reports false if the node cannot see both, or has no result in time.
+func (s *volumeView) compare(ctx context.Context, from, to poddata.Location, comparison func(ctx context.Context, source, target string) (bool, error)) bool {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	if !hasSource || !hasTarget {

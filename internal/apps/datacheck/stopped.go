@@ -14,7 +14,7 @@ func (c *Checker) Stored(ctx context.Context, workloads []manifest.Document, bef
 	if !rollout.HasData(workloads) {
 		return nil, nil
 	}
-	stores, err := c.readStores(ctx, nil)
+	volumes, err := c.readVolumes(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -22,11 +22,11 @@ func (c *Checker) Stored(ctx context.Context, workloads []manifest.Document, bef
 	var data []poddata.Location
 	for _, d := range workloads {
 		for _, m := range rollout.MountsOf(d) {
-			if !m.WritesData() || !stores.isBound(m.Location) {
+			if !m.WritesData() || !volumes.isBound(m.Location) {
 				continue
 			}
 			// A running pod keeps its directory when that is renamed. Without a pod, the directory may never have existed.
-			if found := stores.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && before.HasReadyPod(d.Key)) {
+			if found := volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && before.HasReadyPod(d.Key)) {
 				data = append(data, m.Location)
 			}
 		}
@@ -53,16 +53,16 @@ func (c *Checker) Gone(ctx context.Context, data []poddata.Location) ([]Gone, er
 	if len(data) == 0 {
 		return nil, nil
 	}
-	stores, err := c.readStores(ctx, nil)
+	volumes, err := c.readVolumes(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 
 	var gone []Gone
 	for _, l := range data {
-		if !stores.isBound(l) {
+		if !volumes.isBound(l) {
 			gone = append(gone, Gone{Data: l, Erased: true})
-		} else if found := stores.inspect(ctx, l); found.isEmpty() {
+		} else if found := volumes.inspect(ctx, l); found.isEmpty() {
 			gone = append(gone, Gone{Data: l, Erased: found == emptyDir})
 		}
 	}

@@ -79,9 +79,9 @@ func Group(set manifestdir.Set) []Application {
 	l := newLayout(set)
 	link(l.members)
 	l.placeWorkloads()
-	l.placeServers()
+	l.placeSupporting()
 	l.placeUnits(func(m *member) bool { return m.Key.Group == "batch" })
-	l.placeServers()
+	l.placeSupporting()
 	l.placeUnits(func(*member) bool { return true })
 
 	apps := map[string]*Application{}
@@ -193,9 +193,9 @@ func (l *layout) placeWorkloads() {
 	}
 }
 
-// placeServers places the documents that serve one application. It decides on all before it places any, so
+// placeSupporting places the documents that serve one application. It decides on all before it places any, so
 // their order does not matter.
-func (l *layout) placeServers() {
+func (l *layout) placeSupporting() {
 	decisions := map[*member]string{}
 	for _, u := range l.units {
 		rest := undecided(u.members)

@@ -133,7 +133,7 @@ func (c *Change) updateObject(before, after manifest.Document) {
 		c.Effect = helmEffect(Update, before, after)
 	case equality.Semantic.DeepEqual(was, now):
 		// The pod template is unchanged.
-	case rollout.IsServer(after.Key):
+	case rollout.IsLongRunning(after.Key):
 		c.Effect = "its pods are replaced according to its update strategy"
 		c.stopPods(before)
 	case after.Key.Kind == "Job":

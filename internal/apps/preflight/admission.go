@@ -65,7 +65,7 @@ func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) 
 		}
 	case strings.Contains(message, "failed calling webhook"):
 		// The edit may repair the webhook, if that is one of the application's workloads.
-		isCertain = !slices.ContainsFunc(r.Before, func(d manifest.Document) bool { return rollout.IsServer(d.Key) && !r.snapshot.HasReadyPod(d.Key) })
+		isCertain = !slices.ContainsFunc(r.Before, func(d manifest.Document) bool { return rollout.IsLongRunning(d.Key) && !r.snapshot.HasReadyPod(d.Key) })
 	case r.Opaque && (strings.Contains(message, "not found") || strings.Contains(message, "was found")):
 		// A hook may create what is missing.
 	default:
@@ -78,7 +78,7 @@ func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) 
 	return "", nil
 }
 
-// newPod returns a pod as the controller of a server would create it, and that controller's service account. The
+// newPod returns a pod as the controller of a workload would create it, and that controller's service account. The
 // pod's name is fixed, so that a rejection reads the same each time.
 func newPod(d manifest.Document) (pod *v1.Pod, controller string) {
 	const hash = "new"
@@ -125,11 +125,11 @@ func (r *run) detachAdded(pod *v1.Pod) {
 	}
 }
 
-// setPriority gives the pod of a server the priority of its class, if the application defines that.
-func (r *run) setPriority(pod *v1.Pod, server manifest.Document) {
-	template, _ := server.Pod()
-	for _, d := range r.After {
-		if class, ok := d.Object.(*schedulingv1.PriorityClass); ok && class.Name == template.Spec.PriorityClassName {
+// setPriority gives the pod of a workload the priority of its class, if the application defines that.
+func (r *run) setPriority(pod *v1.Pod, d manifest.Document) {
+	template, _ := d.Pod()
+	for _, other := range r.After {
+		if class, ok := other.Object.(*schedulingv1.PriorityClass); ok && class.Name == template.Spec.PriorityClassName {
 			pod.Spec.Priority = &class.Value
 			pod.Spec.PreemptionPolicy = class.PreemptionPolicy
 		}

@@ -29,7 +29,7 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 
 	for _, next := range r.interrupted {
 		key := rollout.WorkloadKey(next.doc.Key)
-		// With its present version in place of the new one, the conflicts show which data the server has already.
+		// With its present version in place of the new one, the conflicts show which data the workload has already.
 		unchanged := &writers.Declarations{Workloads: maps.Clone(after.Workloads), Releases: before.Releases}
 		unchanged.Workloads[key] = before.Workloads[key]
 		earlier := writers.Conflicts(unchanged, dirs)
@@ -42,7 +42,7 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 			if !slices.Contains(earlier, c) {
 				return true
 			}
-			// The server keeps its data from a newcomer, but not from a pod that runs there too.
+			// The workload keeps its data from a newcomer, but not from a pod that runs there too.
 			return r.snapshot.HasReadyPod(other.Key) && !slices.ContainsFunc(r.Changed(), func(e manifest.Edit) bool { return e.New.Key == other.Key })
 		})
 		if i >= 0 {
@@ -53,11 +53,11 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 	return nil
 }
 
-// declarations returns all servers before and after the edit, including those that kubectl has created and static pods.
+// declarations returns all workloads before and after the edit, including those that kubectl has created and static pods.
 func (r *run) declarations() (before, after *writers.Declarations) {
 	before = &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
 	staticPods := slices.DeleteFunc(slices.Clone(r.Others), func(d manifest.Document) bool { return !rollout.IsStaticPod(d.Key) })
-	for _, d := range slices.Concat(r.snapshot.ServingServers(), staticPods) {
+	for _, d := range slices.Concat(r.snapshot.ServingWorkloads(), staticPods) {
 		before.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d}
 	}
 	if r.Declared != nil {
@@ -74,7 +74,7 @@ func (r *run) declarations() (before, after *writers.Declarations) {
 		after.Releases[helmchart.Release(chart)] = chart.Meta().GetAnnotations()
 	}
 	for _, d := range r.After {
-		if !rollout.IsServer(d.Key) {
+		if !rollout.IsLongRunning(d.Key) {
 			continue
 		}
 		declaration := writers.Declaration{Document: d}

@@ -36,7 +36,7 @@ type testNode struct {
 	objects []runtime.Object
 }
 
-// servingNode returns a node on which each server among docs has a ready pod.
+// servingNode returns a node on which each workload among docs has a ready pod.
 func servingNode(docs ...manifest.Document) *testNode {
 	n := &testNode{node: &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
 	n.node.Status.Allocatable = v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
@@ -47,14 +47,14 @@ func servingNode(docs ...manifest.Document) *testNode {
 	return n
 }
 
-// serve adds the objects of documents, and a ready pod for each server.
+// serve adds the objects of documents, and a ready pod for each workload.
 func (n *testNode) serve(docs ...manifest.Document) {
 	for _, d := range docs {
 		d.Object = d.Object.DeepCopyObject()
 		d.Meta().SetNamespace(d.Key.Namespace)
 		d.Meta().SetUID(types.UID(d.Key.String()))
 		n.objects = append(n.objects, d.Object)
-		if !rollout.IsServer(d.Key) {
+		if !rollout.IsLongRunning(d.Key) {
 			continue
 		}
 

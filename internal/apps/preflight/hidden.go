@@ -39,7 +39,7 @@ func (r *run) checkHiddenData(ctx context.Context) error {
 	return nil
 }
 
-// losingPods returns the servers that the edit removes or scales down, or whose pods it replaces.
+// losingPods returns the workloads that the edit removes or scales down, or whose pods it replaces.
 func (r *run) losingPods() []manifest.Document {
 	docs := r.Removed()
 	for _, c := range r.Changed() {
@@ -52,5 +52,5 @@ func (r *run) losingPods() []manifest.Document {
 			docs = append(docs, effect.Document)
 		}
 	}
-	return slices.DeleteFunc(docs, func(d manifest.Document) bool { return !rollout.IsServer(d.Key) })
+	return slices.DeleteFunc(docs, func(d manifest.Document) bool { return !rollout.IsLongRunning(d.Key) })
 }

@@ -44,9 +44,9 @@ func (r *run) checkHostPaths(ctx context.Context) error {
 	return nil
 }
 
-// mayCreate reports whether a path may exist by the time that a server needs it: the copy that releases the edit
+// mayCreate reports whether a path may exist by the time that a workload needs it: the copy that releases the edit
 // creates it, or a hook, a volume or another workload of the edit may.
-func (r *run) mayCreate(path poddata.Location, server manifest.Key) bool {
+func (r *run) mayCreate(path poddata.Location, user manifest.Key) bool {
 	if r.Hook != "" || (len(r.found.Data.Problems) > 0 && slices.ContainsFunc(r.found.Data.Awaited, path.Contains)) {
 		return true
 	}
@@ -57,7 +57,7 @@ func (r *run) mayCreate(path poddata.Location, server manifest.Key) bool {
 			}
 			mounted := poddata.HostPath(m.Volume.HostPath.Path)
 			isCreated := !poddata.MustExist(m.Volume.HostPath) && path.Contains(mounted)
-			return isCreated || (e.Document.Key != server && m.Writable && mounted != path && mounted.Contains(path))
+			return isCreated || (e.Document.Key != user && m.Writable && mounted != path && mounted.Contains(path))
 		})
 	})
 }

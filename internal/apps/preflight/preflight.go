@@ -34,7 +34,7 @@ type Checker struct {
 
 	// DryRunPod returns a pod as the API would admit it from a controller's service account.
 	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
-	// OneWriter reports whether a server waits while another runs the same program on its data.
+	// OneWriter reports whether a workload waits while another runs the same program on its data.
 	OneWriter func() bool
 	// Shortage returns why the store accepts no new objects, or nil.
 	Shortage func() *health.Problem
@@ -56,9 +56,9 @@ type Request struct {
 	// Works is set if the applied revision is taken to work, even if its pods are being replaced or are stopped.
 	Works bool
 
-	// Declared are the servers of all applications before the edit.
+	// Declared are the workloads of all applications before the edit.
 	Declared *writers.Declarations
-	// Admitted are the [Growing] servers of the edits that other applications are rolling out, and the stopped ones
+	// Admitted are the [Growing] workloads of the edits that other applications are rolling out, and the stopped ones
 	// that keep their place.
 	Admitted []manifest.Document
 	// Whole is set in a preview: the edits of all applications together.
@@ -127,7 +127,7 @@ type run struct {
 	Request
 	// snapshot is nil for a first revision.
 	snapshot *rollout.Snapshot
-	// interrupted are the servers of which the edit stops a serving pod before a new pod is ready.
+	// interrupted are the workloads of which the edit stops a serving pod before a new pod is ready.
 	interrupted []*replacement
 	found       Findings
 }

@@ -22,7 +22,7 @@ import (
 
 const wouldNotStart = "its pod would be stopped, and the new pod could not start: "
 
-// A replacement is the pods that an edit gives a server, in place of those that the server has.
+// A replacement is the pods that an edit gives a workload, in place of those that the workload has.
 type replacement struct {
 	doc      manifest.Document
 	replicas int32
@@ -33,7 +33,7 @@ type replacement struct {
 	pod *v1.Pod
 }
 
-// checkReplacements finds the servers that an edit interrupts, and holds it if their new pods could not start.
+// checkReplacements finds the workloads that an edit interrupts, and holds it if their new pods could not start.
 func (r *run) checkReplacements(ctx context.Context) error {
 	if len(r.found.holds) > 0 {
 		return nil // the problems so far would only be repeated in other words
@@ -82,10 +82,10 @@ func (r *run) checkReplacements(ctx context.Context) error {
 	return r.checkFit(ctx, all)
 }
 
-// withForeign adds the replacement of d to all, if d is a server of another application that all lacks.
+// withForeign adds the replacement of d to all, if d is a workload of another application that all lacks.
 func (r *run) withForeign(all []*replacement, d manifest.Document, replicas int32) []*replacement {
 	_, isOwn := rollout.Find(r.Before, d.Key)
-	if isOwn || !rollout.IsServer(d.Key) || slices.ContainsFunc(all, func(other *replacement) bool { return other.doc.Key == d.Key }) {
+	if isOwn || !rollout.IsLongRunning(d.Key) || slices.ContainsFunc(all, func(other *replacement) bool { return other.doc.Key == d.Key }) {
 		return all
 	}
 	next := r.replacementOf(d, replicas, false)
@@ -96,7 +96,7 @@ func (r *run) withForeign(all []*replacement, d manifest.Document, replicas int3
 	return append(all, next)
 }
 
-// Growing returns the servers that request more of some resource after an edit.
+// Growing returns the workloads that request more of some resource after an edit.
 func Growing(e rollout.Edit) []manifest.Document {
 	return slices.DeleteFunc(slices.Clone(e.After), func(d manifest.Document) bool {
 		old, _ := rollout.Find(e.Before, d.Key)
@@ -110,13 +110,13 @@ func Growing(e rollout.Edit) []manifest.Document {
 	})
 }
 
-// replacements returns the servers that an edit adds, scales or restarts, and those that it removes before its trial.
+// replacements returns the workloads that an edit adds, scales or restarts, and those that it removes before its trial.
 func (r *run) replacements() []*replacement {
 	var all []*replacement
 	var removedServing []manifest.Document
 	for _, d := range r.Removed() {
 		// Helm deletes all objects that a chart no longer has.
-		if rollout.IsServer(d.Key) && (rollout.IsInTheWay(d) || len(r.Rendered) > 0) {
+		if rollout.IsLongRunning(d.Key) && (rollout.IsInTheWay(d) || len(r.Rendered) > 0) {
 			all = append(all, &replacement{doc: d, old: r.snapshot.PodsOf(d.Key)})
 			if r.servingPods(d.Key) > 0 {
 				removedServing = append(removedServing, d)
@@ -128,7 +128,7 @@ func (r *run) replacements() []*replacement {
 	for _, effect := range r.Effects() {
 		d := effect.Document
 		switch replicas, exists := r.snapshot.Replicas(d.Key); {
-		case !rollout.IsServer(d.Key):
+		case !rollout.IsLongRunning(d.Key):
 		case !effect.Foreign:
 			replaced[d.Key] = effect.Replaces
 		case exists && (rollout.RestartsOnChange(d) || len(r.RestartCauses(d)) > 0):
@@ -139,7 +139,7 @@ func (r *run) replacements() []*replacement {
 	for _, d := range r.After {
 		old, existed := rollout.Find(r.Before, d.Key)
 		isScaled := existed && rollout.ReplicasOf(old) != rollout.ReplicasOf(d)
-		if !rollout.IsServer(d.Key) || (!replaced[d.Key] && !isScaled) {
+		if !rollout.IsLongRunning(d.Key) || (!replaced[d.Key] && !isScaled) {
 			continue
 		}
 
@@ -156,7 +156,7 @@ func (r *run) replacements() []*replacement {
 	return all
 }
 
-// replacementOf returns the replacement of a server. rollsOut is false if only its number of replicas changes.
+// replacementOf returns the replacement of a workload. rollsOut is false if only its number of replicas changes.
 func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) *replacement {
 	next := &replacement{doc: d, replicas: replicas, old: r.snapshot.PodsOf(d.Key)}
 	if !r.snapshot.WouldRun(d) {
@@ -168,7 +168,7 @@ func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) 
 	return next
 }
 
-// servingPods returns the number of a server's ready pods. A server of a revision that works has at least one, or else
+// servingPods returns the number of a workload's ready pods. A workload of a revision that works has at least one, or else
 // a restart, a stop or a reboot would release a held edit.
 func (r *run) servingPods(key manifest.Key) int32 {
 	ready := rollout.CountReady(r.snapshot.PodsOf(key))
@@ -178,7 +178,7 @@ func (r *run) servingPods(key manifest.Key) int32 {
 	return ready
 }
 
-// IsRenamed reports whether an added server continues a removed one, because it has its name or one of its images.
+// IsRenamed reports whether an added workload continues a removed one, because it has its name or one of its images.
 func IsRenamed(removed, added manifest.Document) bool {
 	return removed.Key.Name == added.Key.Name || slices.ContainsFunc(rollout.ImagesOf(removed), func(old rollout.Image) bool {
 		return slices.ContainsFunc(rollout.ImagesOf(added), func(image rollout.Image) bool {
@@ -187,7 +187,7 @@ func IsRenamed(removed, added manifest.Document) bool {
 	})
 }
 
-// stopsFirst reports whether the rollout of a server stops an old pod before a new one is ready.
+// stopsFirst reports whether the rollout of a workload stops an old pod before a new one is ready.
 func stopsFirst(d manifest.Document, replicas int32) bool {
 	isZero := func(value *intstr.IntOrString, roundUp bool) bool {
 		n, _ := intstr.GetScaledValueFromIntOrPercent(value, int(replicas), roundUp) // the API rejects an invalid value

@@ -174,7 +174,7 @@ func TestStopsFirst(t *testing.T) {
 // TestExamplesRunHardened checks the workloads of the examples against the Pod Security level of the hardened profile.
 func TestExamplesRunHardened(t *testing.T) {
 	c := &Checker{PodSecurity: "restricted"}
-	servers := 0
+	checked := 0
 	for _, pattern := range []string{"*.yaml", "*/*.yaml"} {
 		paths, err := filepath.Glob("../../../examples/" + pattern)
 		testkit.Must(t, err)
@@ -187,10 +187,10 @@ func TestExamplesRunHardened(t *testing.T) {
 
 		for _, docs := range byDir {
 			for _, d := range docs {
-				if !rollout.IsServer(d.Key) {
+				if !rollout.IsLongRunning(d.Key) {
 					continue
 				}
-				servers++
+				checked++
 				// Only the example with a bind mount needs its namespace's label.
 				var labels map[string]string
 				if d.Key.Namespace == "shop" {
@@ -203,7 +203,7 @@ func TestExamplesRunHardened(t *testing.T) {
 			}
 		}
 	}
-	if servers == 0 {
+	if checked == 0 {
 		t.Error("found no example")
 	}
 }

@@ -15,14 +15,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
-	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // checkNode holds an edit whose new pods the node could not run, now or ever.
 func (r *run) checkNode(context.Context) error {
 	for _, effect := range r.Effects() {
 		d := effect.Document
-		if !effect.Replaces || !rollout.IsServer(d.Key) {
+		if !effect.Replaces || !rollout.IsLongRunning(d.Key) {
 			continue
 		}
 		if cause, remedy := r.neverFits(d); cause != "" {
@@ -35,7 +35,7 @@ func (r *run) checkNode(context.Context) error {
 	return nil
 }
 
-// lacksRoom returns why a new pod of a server could not start now, or "".
+// lacksRoom returns why a new pod of a workload could not start now, or "".
 //
 // The check protects pods that serve. It passes for a workload whose present version is down, because the edit may be
 // what ends the shortage.
@@ -70,10 +70,10 @@ func (r *run) lacksRoom(d manifest.Document) (cause, remedy string) {
 	return "", ""
 }
 
-// requestsOf returns the requests of one pod of a server, and nil for any other document.
+// requestsOf returns the requests of one pod of a long-running workload, and nil for any other document.
 func requestsOf(d manifest.Document) v1.ResourceList {
 	pod, _ := d.Pod()
-	if pod == nil || !rollout.IsServer(d.Key) {
+	if pod == nil || !rollout.IsLongRunning(d.Key) {
 		return nil
 	}
 	pod = pod.DeepCopy()
@@ -81,7 +81,7 @@ func requestsOf(d manifest.Document) v1.ResourceList {
 	return resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 }
 
-// neverFits returns why the pods of a server that has run on the node no longer could, or "". Its present pods
+// neverFits returns why the pods of a workload that has run on the node no longer could, or "". Its present pods
 // need not be ready, as after a reboot, because such an edit repairs nothing.
 func (r *run) neverFits(d manifest.Document) (cause, remedy string) {
 	placed := func(pod *v1.Pod) bool { return pod.Spec.NodeName != "" }
@@ -116,7 +116,7 @@ func repels(taint v1.Taint, pod *v1.Pod) bool {
 func (r *run) needsExtraPod(d manifest.Document) bool {
 	old, existed := rollout.Find(r.Before, d.Key)
 	if !existed {
-		return !slices.ContainsFunc(r.Removed(), func(old manifest.Document) bool { return rollout.IsServer(old.Key) && rollout.IsInTheWay(old) })
+		return !slices.ContainsFunc(r.Removed(), func(old manifest.Document) bool { return rollout.IsLongRunning(old.Key) && rollout.IsInTheWay(old) })
 	}
 	deployment, ok := d.Object.(*appsv1.Deployment)
 	if !ok || deployment.Spec.Strategy.RollingUpdate == nil || poddata.DefaultsToRecreate(d.Written) {
@@ -128,6 +128,6 @@ func (r *run) needsExtraPod(d manifest.Document) bool {
 
 // hasPlace reports whether the node has a place for one more pod of a workload, or an oversized workload must yield one.
 func (r *run) hasPlace(d manifest.Document, limit int64) bool {
-	placed := slices.DeleteFunc(slices.Clone(r.snapshot.Pods()), func(pod *v1.Pod) bool { return !rollout.IsActive(pod) || pod.Spec.NodeName == "" })
-	return int64(len(placed)) < limit || kubeworkload.Count(r.snapshot.Pods()).YieldsTo(rollout.WorkloadKey(d.Key))
+	placed := slices.DeleteFunc(slices.Clone(r.snapshot.Pods()), func(pod *v1.Pod) bool { return !workload.IsActive(pod) || pod.Spec.NodeName == "" })
+	return int64(len(placed)) < limit || workload.Count(r.snapshot.Pods()).YieldsTo(rollout.WorkloadKey(d.Key))
 }

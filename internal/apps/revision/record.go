@@ -64,9 +64,9 @@ type Record struct {
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
 	// KeptPlaces are those of the pods that a stop has ended while an edit was held. Other pods cannot take them.
 	KeptPlaces workload.Places `json:"keptPlaces,omitempty"`
-	// AwaitedStores are the empty stores for which an edit has been held, and those that a rollback or a
+	// AwaitedVolumes are the empty volumes for which an edit has been held, and those that a rollback or a
 	// finished move has left; see [datacheck.History.Awaited].
-	AwaitedStores []poddata.Location `json:"awaitedStores,omitempty"`
+	AwaitedVolumes []poddata.Location `json:"awaitedStores,omitempty"`
 	// Active is the applied revision. It is nil before the first.
 	Active *Revision `json:"active"`
 	// Trial is set while Phase is OnTrial or Failed. Fallback is then the last good revision, if there is one.
@@ -163,10 +163,10 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 	r.enter(OnTrial)
 }
 
-// Awaited returns AwaitedStores, and the stores from which the active revision has moved data. A revision that has
+// Awaited returns AwaitedVolumes, and the volumes from which the active revision has moved data. A revision that has
 // failed may be undone without another move.
 func (r *Record) Awaited() []poddata.Location {
-	awaited := slices.Clip(r.AwaitedStores)
+	awaited := slices.Clip(r.AwaitedVolumes)
 	if r.Active == nil || r.Phase == Failed {
 		return awaited
 	}

@@ -58,7 +58,7 @@ func Waits(docs []manifest.Document) bool { return !anyAnnotated(docs, WaitAnnot
 
 // RestartsOnChange reports whether a document is a workload with [RestartAnnotation].
 func RestartsOnChange(d manifest.Document) bool {
-	return IsServer(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
+	return IsLongRunning(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
 }
 
 func anyAnnotated(docs []manifest.Document, name, value string) bool {
@@ -72,8 +72,8 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 		name  string
 		valid func(string) bool
 		hint  string
-		// serversOnly is set if only a Deployment, StatefulSet or DaemonSet may have the annotation.
-		serversOnly bool
+		// longRunningOnly is set if only a Deployment, StatefulSet or DaemonSet may have the annotation.
+		longRunningOnly bool
 	}{
 		{PolicyAnnotation, oneOf(string(Always), string(Never)), `write "always" or "never"`, false},
 		{PreflightAnnotation, oneOf("true", "false"), `write "false" to apply edits unchecked`, false},
@@ -86,7 +86,7 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 		value, isSet := d.Meta().GetAnnotations()[a.name]
 		switch {
 		case !isSet:
-		case a.serversOnly && !IsServer(d.Key):
+		case a.longRunningOnly && !IsLongRunning(d.Key):
 			problems = append(problems, d.Problem(manifest.ReasonRejected, field,
 				"it has no effect on a "+d.Key.Kind, "put it on a Deployment, StatefulSet or DaemonSet"))
 		case !a.valid(value):

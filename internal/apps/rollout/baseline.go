@@ -6,6 +6,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 )
 
@@ -54,8 +55,10 @@ func (w *workload) keepsCrashing(since, now time.Time) bool {
 		}
 		return status.RestartCount > 0 && diagnosis.Container(&status).Exit != nil
 	}
-	mayWork := func(pod *v1.Pod) bool { return IsActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops) }
-	return slices.ContainsFunc(w.current, IsActive) && !slices.ContainsFunc(w.pods(), mayWork)
+	mayWork := func(pod *v1.Pod) bool {
+		return kubeworkload.IsActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops)
+	}
+	return slices.ContainsFunc(w.current, kubeworkload.IsActive) && !slices.ContainsFunc(w.pods(), mayWork)
 }
 
 // FailedBefore reports whether the workload that has failed the trial was failing before the edit too.

@@ -29,7 +29,7 @@ type Edit struct {
 	Repinned []manifest.Key
 	// RestartOnChange is the node's setting, which is the default of [RestartAnnotation].
 	RestartOnChange bool
-	// Restart is set if the edit changes nothing, and replaces the pods of all servers.
+	// Restart is set if the edit changes nothing, and replaces the pods of all long-running workloads.
 	Restart bool
 	// Since is when a rollback restored Before, or zero. Containers that started earlier ran another version.
 	Since time.Time
@@ -136,7 +136,7 @@ func (e Edit) Effects() []Effect {
 			found.keepsImages = restarts && !isNewVersion
 			found.scalesUp = ReplicasOf(d) > ReplicasOf(old)
 		}
-		if e.Restart && IsServer(d.Key) {
+		if e.Restart && IsLongRunning(d.Key) {
 			found.Replaces = true
 		}
 		if found.Replaces || found.scalesUp || found.ChangesConfig {
@@ -155,7 +155,7 @@ func (e Edit) Effects() []Effect {
 func (e Edit) Affected() []manifest.Document {
 	var docs []manifest.Document
 	for _, effect := range e.Effects() {
-		if IsServer(effect.Document.Key) {
+		if IsLongRunning(effect.Document.Key) {
 			docs = append(docs, effect.Document)
 		}
 	}
@@ -181,16 +181,16 @@ func changesTemplate(c manifest.Edit) bool {
 	return togglesRestart || !equality.Semantic.DeepEqual(before, after)
 }
 
-// IsServer reports whether a key is that of a Deployment, StatefulSet or DaemonSet. These kinds maintain
+// IsLongRunning reports whether a key is that of a Deployment, StatefulSet or DaemonSet. These kinds maintain
 // running pods, and roll a new template out by themselves.
-func IsServer(key manifest.Key) bool {
+func IsLongRunning(key manifest.Key) bool {
 	return key.Group == "apps" && slices.Contains([]string{kindDeployment, kindStatefulSet, kindDaemonSet}, key.Kind)
 }
 
-// IsWorkload reports whether a key is that of a server, a Job or a CronJob. A [Snapshot] can read these kinds.
+// IsWorkload reports whether a key is that of a long-running workload, a Job or a CronJob. A [Snapshot] can read these kinds.
 func IsWorkload(key manifest.Key) bool {
 	isCronJob := key.Group == "batch" && key.Kind == kindCronJob
-	return IsServer(key) || IsJob(key) || isCronJob
+	return IsLongRunning(key) || IsJob(key) || isCronJob
 }
 
 // IsJob reports whether a key is that of a Job.

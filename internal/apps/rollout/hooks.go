@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -35,7 +36,7 @@ func (c *Cluster) InspectTask(ctx context.Context, object health.Object) (Task, 
 		pod := s.pods[i]
 		w := &workload{current: []*v1.Pod{pod}}
 		task = s.taskOf(w, pod.CreationTimestamp.Time)
-		task.Working = IsActive(pod) && !s.symptomOf(w).cannotStart()
+		task.Working = kubeworkload.IsActive(pod) && !s.symptomOf(w).cannotStart()
 	}
 
 	if f := task.Failure; f != nil {
@@ -66,7 +67,7 @@ func (s *Snapshot) taskOf(w *workload, created time.Time) Task {
 		found.message = found.lastRun
 	case hasRunningContainer(pod):
 		found.message = "it is still running"
-	case IsActive(pod):
+	case kubeworkload.IsActive(pod):
 		found = s.symptomOf(&workload{current: []*v1.Pod{pod}})
 	}
 	task.Failure = &Failure{Message: found.message, Pod: pod.Name, Log: found.log}

@@ -148,7 +148,7 @@ func (p *probe) refused(served map[string]string) *target {
 
 // probe connects to the targets of each member. podsOf chooses the pods of a workload.
 func (c *Cluster) probe(ctx context.Context, trial *Trial, s *Snapshot, podsOf func(*workload) []*v1.Pod) (map[*Member]*probe, error) {
-	members := trial.serverMembers()
+	members := trial.longRunningMembers()
 	if c.Accepts == nil || len(members) == 0 {
 		return nil, nil
 	}
@@ -213,7 +213,7 @@ func removedServices(e Edit, previous *Trial) []health.Object {
 	return removed
 }
 
-// noteListeners records which servers accept connections before an edit, or did so at the last good revision.
+// noteListeners records which workloads accept connections before an edit, or did so at the last good revision.
 func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapshot) error {
 	probes, err := c.probe(ctx, t, s, (*workload).pods)
 	for m, p := range probes {
@@ -232,7 +232,7 @@ func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapsh
 	return err
 }
 
-// observeListeners finds the servers whose ready pods no longer accept connections.
+// observeListeners finds the workloads whose ready pods no longer accept connections.
 func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) error {
 	probes, err := c.probe(ctx, t, s, (*workload).onTrial)
 	for m, p := range probes {
@@ -245,7 +245,7 @@ func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) e
 	return err
 }
 
-func (t *Trial) serverMembers() []*Member {
+func (t *Trial) longRunningMembers() []*Member {
 	return slices.DeleteFunc(slices.Clone(t.Members), func(m *Member) bool { return m.Object.Kind == kindJob || m.Object.Kind == kindCronJob })
 }
 

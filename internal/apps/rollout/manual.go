@@ -13,18 +13,19 @@ import (
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // HasRunningJob reports whether a CronJob has a Job whose containers have started, and that has not ended.
 func (s *Snapshot) HasRunningJob(key manifest.Key) bool {
-	isAtWork := func(pod *v1.Pod) bool { return IsActive(pod) && len(runsOf(pod)) > 0 }
+	isAtWork := func(pod *v1.Pod) bool { return kubeworkload.IsActive(pod) && len(runsOf(pod)) > 0 }
 	return key.Kind == kindCronJob && slices.ContainsFunc(s.PodsOf(key), isAtWork)
 }
 
-// HasManualUpdates reports whether the controller of a server leaves outdated pods to the owner, as with a paused
+// HasManualUpdates reports whether the controller of a workload leaves outdated pods to the owner, as with a paused
 // Deployment, the strategy OnDelete or a partition.
-func HasManualUpdates(server runtime.Object) bool {
-	switch obj := server.(type) {
+func HasManualUpdates(obj runtime.Object) bool {
+	switch obj := obj.(type) {
 	case *appsv1.Deployment:
 		return obj.Spec.Paused
 	case *appsv1.StatefulSet:

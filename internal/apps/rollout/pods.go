@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -161,13 +162,10 @@ func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
 	return ptr.Deref(c, v1.PodCondition{})
 }
 
-// IsActive reports whether a pod has neither ended nor been deleted.
-func IsActive(pod *v1.Pod) bool { return pod.DeletionTimestamp == nil && !podutil.IsPodTerminal(pod) }
-
-func isReady(pod *v1.Pod) bool { return IsActive(pod) && podutil.IsPodReady(pod) }
+func isReady(pod *v1.Pod) bool { return kubeworkload.IsActive(pod) && podutil.IsPodReady(pod) }
 
 // isUnready reports whether a pod should be ready, and is not.
-func isUnready(pod *v1.Pod) bool { return IsActive(pod) && !isReady(pod) }
+func isUnready(pod *v1.Pod) bool { return kubeworkload.IsActive(pod) && !isReady(pod) }
 
 // wasNeverReady reports whether a pod's Ready condition has been false since the pod started.
 func wasNeverReady(pod *v1.Pod) bool {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -73,7 +74,7 @@ func (e Edit) RestartCauses(d manifest.Document) []manifest.Key {
 	return keys
 }
 
-// changedUses returns the places at which the pods of a server get values that the edit changes. An object or a
+// changedUses returns the places at which the pods of a workload get values that the edit changes. An object or a
 // key that the pods require and that the edit removes is retained for them, and so does not count.
 func (e Edit) changedUses(d manifest.Document) []podvolumes.Use {
 	return slices.DeleteFunc(usesOf(d), func(u podvolumes.Use) bool {
@@ -86,10 +87,10 @@ func (e Edit) changedUses(d manifest.Document) []podvolumes.Use {
 	})
 }
 
-// usesOf returns the places at which the pods of a server get values from ConfigMaps and Secrets.
+// usesOf returns the places at which the pods of a workload get values from ConfigMaps and Secrets.
 func usesOf(d manifest.Document) []podvolumes.Use {
 	pod, _ := d.Pod()
-	if pod == nil || !IsServer(d.Key) {
+	if pod == nil || !IsLongRunning(d.Key) {
 		return nil
 	}
 	pod.Namespace = d.Key.Namespace
@@ -190,7 +191,7 @@ func (r Reconfiguration) outdatedPods(w *workload) []*v1.Pod {
 	}
 	return slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
 		isNew := !pod.CreationTimestamp.Time.Before(r.Time.Truncate(time.Second))
-		return !IsActive(pod) || (r.NewTemplate && isNew)
+		return !kubeworkload.IsActive(pod) || (r.NewTemplate && isNew)
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -91,7 +92,7 @@ func (s *Snapshot) Current(key manifest.Key) (*v1.PodTemplateSpec, []*v1.Pod) {
 	if w.stale {
 		return nil, nil
 	}
-	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !IsActive(pod) })
+	return &w.template, slices.DeleteFunc(slices.Clone(w.current), func(pod *v1.Pod) bool { return !kubeworkload.IsActive(pod) })
 }
 
 // Stamp returns the [applier.StampAnnotation] in the pod template of a workload, or "".
@@ -128,12 +129,12 @@ func (s *Snapshot) AsApplied(d manifest.Document) manifest.Document {
 	return d
 }
 
-// ServingServers returns the servers in the API that have a ready pod. Their documents have only Key and Object.
-func (s *Snapshot) ServingServers() []manifest.Document {
+// ServingWorkloads returns the long-running workloads in the API that have a ready pod. Their documents have only Key and Object.
+func (s *Snapshot) ServingWorkloads() []manifest.Document {
 	var docs []manifest.Document
 	for object := range s.workloads {
 		key := manifest.Key{Group: appsv1.GroupName, Kind: object.Kind, Namespace: object.Namespace, Name: object.Name}
-		if IsServer(key) && s.HasReadyPod(key) {
+		if IsLongRunning(key) && s.HasReadyPod(key) {
 			docs = append(docs, s.AsApplied(manifest.Document{Key: key}))
 		}
 	}
@@ -142,7 +143,7 @@ func (s *Snapshot) ServingServers() []manifest.Document {
 
 // WaitsForData reports whether a workload has pods, and all of them wait for data that another workload writes.
 func (s *Snapshot) WaitsForData(key manifest.Key) bool {
-	active := slices.DeleteFunc(s.PodsOf(key), func(pod *v1.Pod) bool { return !IsActive(pod) })
+	active := slices.DeleteFunc(s.PodsOf(key), func(pod *v1.Pod) bool { return !kubeworkload.IsActive(pod) })
 	return len(active) > 0 && !slices.ContainsFunc(active, func(pod *v1.Pod) bool { return waitForData(pod) == "" })
 }
 

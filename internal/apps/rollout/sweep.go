@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A revision is
@@ -141,7 +142,7 @@ func (w *workload) stuckPods() (stuck []*v1.Pod, rolling bool) {
 func (s *Snapshot) cannotStart(w *workload) bool {
 	for _, pod := range w.current {
 		alone := &workload{current: []*v1.Pod{pod}}
-		mayStart := IsActive(pod) && !s.symptomOf(alone).cannotStart()
+		mayStart := kubeworkload.IsActive(pod) && !s.symptomOf(alone).cannotStart()
 		if hasRunningContainer(pod) || mayStart {
 			return false
 		}

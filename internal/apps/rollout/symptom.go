@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -99,7 +100,7 @@ func (s *Snapshot) warning(uid types.UID, reasons ...string) string {
 	return ""
 }
 
-// waitForData returns why a pod waits for data that another server writes, or "".
+// waitForData returns why a pod waits for data that another workload writes, or "".
 func waitForData(pod *v1.Pod) string {
 	for _, status := range containerStatuses(pod) {
 		if w := status.State.Waiting; w != nil && w.Reason == reason.DataInUse {
@@ -113,7 +114,7 @@ func waitForData(pod *v1.Pod) string {
 func (w *workload) countWaitingForData() (waiting, others int32) {
 	for _, pod := range w.current {
 		switch {
-		case !IsActive(pod):
+		case !kubeworkload.IsActive(pod):
 		case waitForData(pod) != "":
 			waiting++
 		default:

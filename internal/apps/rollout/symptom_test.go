@@ -19,7 +19,7 @@ func TestPodThatWaitsForData(t *testing.T) {
 		"beside a replica that crashes":  {1, "crashing", Failed},
 		"a first revision with replicas": {0, "slow", Pending},
 		"a copy":                         {0, "", Failed},
-		"a server that becomes a copy":   {1, "", Failed},
+		"a workload that becomes a copy": {1, "", Failed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			trial := &Trial{Members: []*Member{{Object: webObject, Ready: tc.readyBefore}}}

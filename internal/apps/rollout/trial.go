@@ -211,7 +211,7 @@ func (t *Trial) Backdate() {
 // Watch adds the Deployments, StatefulSets and DaemonSets among docs.
 func (t *Trial) Watch(docs []manifest.Document) {
 	for _, d := range docs {
-		if IsServer(d.Key) {
+		if IsLongRunning(d.Key) {
 			t.member(ObjectOf(d.Key), nil)
 		}
 	}
@@ -271,6 +271,6 @@ func (e Edit) changesOnlyWorkloads() bool {
 		return d.Object
 	}
 	return len(e.Added())+len(e.Removed()) == 0 && !slices.ContainsFunc(e.Changed(), func(c manifest.Edit) bool {
-		return !IsServer(c.New.Key) && !equality.Semantic.DeepEqual(withoutLabels(c.Old), withoutLabels(c.New))
+		return !IsLongRunning(c.New.Key) && !equality.Semantic.DeepEqual(withoutLabels(c.Old), withoutLabels(c.New))
 	})
 }

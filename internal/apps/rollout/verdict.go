@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -94,7 +95,7 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	var watched, restarts int32
 	ready, crashed := true, false
 	settle := settleTime
-	for m, w := range t.servers(s) {
+	for m, w := range t.longRunning(s) {
 		watched++
 		settle = max(settle, min(livenessAllowance(&w.template.Spec), maxSettleTime))
 		ready = ready && m.isReady(w)
@@ -151,8 +152,8 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	return Pending
 }
 
-// servers iterates over the members that must become ready.
-func (t *Trial) servers(s *Snapshot) iter.Seq2[*Member, *workload] {
+// longRunning iterates over the members that must become ready.
+func (t *Trial) longRunning(s *Snapshot) iter.Seq2[*Member, *workload] {
 	return func(yield func(*Member, *workload) bool) {
 		for _, m := range t.Members {
 			if t.NoWait || m.changing || m.Object.Kind == kindJob || m.Object.Kind == kindCronJob {
@@ -213,7 +214,7 @@ func (t *Trial) awaitsSibling(m *Member, w *workload, s *Snapshot) bool {
 
 // hasStartingPod reports whether a workload is not ready, although nothing of it has failed.
 func (t *Trial) hasStartingPod(s *Snapshot) bool {
-	for m, w := range t.servers(s) {
+	for m, w := range t.longRunning(s) {
 		isStarting := m.refusal != nil || slices.ContainsFunc(w.current, isUnready)
 		if !m.isReady(w) && isStarting && !w.hasCrashed(t.crashesSince) && s.symptomOf(w).state == starting {
 			return true
@@ -280,7 +281,7 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	found.runs -= m.Starts[found.container]
 	failure := &Failure{Object: m.Object, Message: found.message, Pod: found.pod, Log: found.log}
 	mayCompete := found.state == unplaced || (found.state != blocked && poddata.MayHoldLock(&w.template.Spec))
-	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, IsActive) {
+	if mayCompete && m.Object.Kind == kindDeployment && slices.ContainsFunc(w.previous, kubeworkload.IsActive) {
 		found.message += " (" + poddata.OldPodRemedy + ")"
 		failure.Message = found.message
 	}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -117,7 +118,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 	w.collect(pods, d, func(pod *v1.Pod) bool {
 		return !w.stale && pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey] == newest.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
 	})
-	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), IsActive)
+	hasNoPod := w.desired == 0 && !slices.ContainsFunc(w.pods(), kubeworkload.IsActive)
 	w.excluded = !w.stale && hasNoPod
 	return w
 }

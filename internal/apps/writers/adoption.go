@@ -60,7 +60,7 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 		isMirror := metav1.GetControllerOf(pod) != nil && workload.Of(pod).Kind == kindPod
 		if isMirror {
 			p.add(pod)
-			subjects.Insert(serverOf(pod).key)
+			subjects.Insert(podSetOf(pod).key)
 		}
 	}
 	for _, key := range r.preload(live) {
@@ -73,8 +73,8 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 		}
 		if !w.allowsCopies() {
 			// Both versions count: the workload may be stopped, or scaled with kubectl.
-			p.addServer(w.live, w.release)
-			p.addServer(w.declared, w.release)
+			p.addWorkload(w.live, w.release)
+			p.addWorkload(w.declared, w.release)
 		}
 	}
 

@@ -20,17 +20,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 )
 
-// Declarations are the servers in the active revisions of all applications. They are immutable.
+// Declarations are the long-running workloads in the active revisions of all applications. They are immutable.
 type Declarations struct {
-	// Workloads has the servers in files, and those of releases that are not being changed.
+	// Workloads has the workloads in files, and those of releases that are not being changed.
 	Workloads map[workload.Key]Declaration
 	// Releases has the annotations of the HelmChart of each release.
 	Releases map[types.NamespacedName]map[string]string
-	// Incomplete is set while Workloads omits servers that may be missing from the API too.
+	// Incomplete is set while Workloads omits workloads that may be missing from the API too.
 	Incomplete bool
 }
 
-// A Declaration is a server in an active revision.
+// A Declaration is a workload in an active revision.
 type Declaration struct {
 	manifest.Document
 	// Release is empty unless a chart has rendered the document.

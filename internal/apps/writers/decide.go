@@ -224,7 +224,7 @@ func (f facts) isGivingUp(pod podFacts, data []poddata.Location) bool {
 		return false
 	case f.writes(w.applied, data):
 		return false
-	case serverOf(w.live).replicas == 0, f.writes(w.live, data):
+	case podSetOf(w.live).replicas == 0, f.writes(w.live, data):
 		// The workload is scaled down, or its edit is about to reach the API.
 		return true
 	default:

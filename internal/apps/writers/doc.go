@@ -4,7 +4,7 @@
 // The predecessor rule is for every pod. A pod waits for the pods with its data that are being removed, or whose
 // workload no longer writes that data.
 //
-// The one-writer rule is for the servers of applications, on a node with the setting oneWriter. A server is a
+// The one-writer rule is for the long-running workloads of applications, on a node with the setting oneWriter: a
 // Deployment, a StatefulSet, a DaemonSet, or a static pod that always restarts. Its pod waits while another pod of
 // the same workload has its data, or a copy does. A copy is another workload that runs the same program.
 //
@@ -27,7 +27,7 @@
 //
 //	arbiter.go        the Arbiter: it observes, decides, and applies the decision
 //	observe.go        reads the facts from the API and from the active revisions
-//	facts.go          the input of the decision; server.go: the pods that a workload asks for
+//	facts.go          the input of the decision; podset.go: the pods that a workload asks for
 //	decide.go         both rules, as a pure function; waits.go: their messages
 //	reservations.go   the state file
 //	adoption.go       whether an upgraded node turns the one-writer rule on

@@ -27,7 +27,7 @@ type facts struct {
 	// competitors has an entry for each of [facts.competingReservations] whose workload could be read.
 	competitors []competitor
 
-	// oneWriter is set if the one-writer rule is on, and the candidate is a server.
+	// oneWriter is set if the one-writer rule is on, and the candidate is long-running.
 	oneWriter bool
 	// wasDenied is set if the candidate has had a wait that only the owner can end.
 	wasDenied bool
@@ -80,14 +80,14 @@ type workloadFacts struct {
 
 // desired returns the pods that the owner has asked for. Unlike the live object, they outlast "holdfast stop" and
 // "kubectl scale".
-func (w workloadFacts) desired() server {
+func (w workloadFacts) desired() podSet {
 	switch {
 	case w.declared != nil:
-		return serverOf(w.declared)
+		return podSetOf(w.declared)
 	case w.pruned, w.isDeleted():
-		return server{}
+		return podSet{}
 	default:
-		return serverOf(w.live)
+		return podSetOf(w.live)
 	}
 }
 
@@ -96,7 +96,7 @@ func (w workloadFacts) isDeleted() bool {
 }
 
 // isReplicated reports whether the workload has several replicas now. An autoscaler alone does not count.
-func (w workloadFacts) isReplicated() bool { return serverOf(w.live).replicas > 1 }
+func (w workloadFacts) isReplicated() bool { return podSetOf(w.live).replicas > 1 }
 
 // allowsCopies reports whether other workloads may run the workload's programs on its data.
 func (w workloadFacts) allowsCopies() bool { return w.shares || w.chartShares }
@@ -147,7 +147,7 @@ func (f facts) isLaterReplica() bool {
 
 // writes reports whether a version of a workload writes any of some data. obj may be nil.
 func (f facts) writes(obj runtime.Object, data []poddata.Location) bool {
-	return len(f.dirs.Shared(data, serverOf(obj).written())) > 0
+	return len(f.dirs.Shared(data, podSetOf(obj).written())) > 0
 }
 
 // isMultiWriter reports whether some data is on a ReadWriteMany claim or a network volume. Many applications run

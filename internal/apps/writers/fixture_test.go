@@ -43,7 +43,7 @@ var (
 
 func withSpec(field string) []string { return []string{"spec: {", "spec: {" + field + ", "} }
 
-// database returns the shortest manifest of a server on the claim "data".
+// database returns the shortest manifest of a workload on the claim "data".
 func database(name string, variants ...[]string) string {
 	text := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %s}, spec: {selector: {matchLabels: {app: %[1]s}}, template: {
   metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: c, image: "db:1", volumeMounts: [{name: v, mountPath: /v}]}],
@@ -130,7 +130,7 @@ func (n *node) Upcoming(_ context.Context, _ types.NamespacedName, key manifest.
 // put creates or replaces an object in the API.
 func (n *node) put(obj runtime.Object) {
 	if n.client.Tracker().Add(obj) != nil {
-		kind := strings.ToLower(serverOf(obj).key.Kind)
+		kind := strings.ToLower(podSetOf(obj).key.Kind)
 		testkit.Must(n, n.client.Tracker().Update(appsv1.SchemeGroupVersion.WithResource(kind+"s"), obj, "default"))
 	}
 }
@@ -149,7 +149,7 @@ func (n *node) create(text string) manifest.Document {
 // write applies a file.
 func (n *node) write(text string) {
 	d := n.create(text)
-	n.declared.Workloads[serverOf(d.Object).key] = Declaration{Document: d}
+	n.declared.Workloads[podSetOf(d.Object).key] = Declaration{Document: d}
 }
 
 // install applies an object of the release shop, whose change is not finished.

@@ -37,7 +37,7 @@ func (a *Arbiter) observe(ctx context.Context, c succession.Candidate) (facts, e
 		pod:          podFacts{Writer: c.Writer},
 		dirs:         c.Directories,
 		reservations: a.store.reservations(),
-		oneWriter:    a.Enforces() && isServer(c.Writer),
+		oneWriter:    a.Enforces() && isLongRunning(c.Writer),
 		wasDenied:    c.WasDenied,
 	}
 	for _, other := range c.Others {
@@ -315,13 +315,13 @@ func withoutHash(template v1.PodTemplateSpec) *v1.PodTemplateSpec {
 	return clone
 }
 
-// preload spares the reader the requests for servers. It returns the servers in the API or in any application.
+// preload spares the reader the requests for workloads. It returns the workloads in the API or in any application.
 func (r reader) preload(live *workloads.Objects) []workload.Key {
 	for key := range r.declared.Workloads {
 		r.objects[key] = nil // unless it is in live, it does not exist
 	}
 	for _, obj := range slices.Concat(asObjects(live.Deployments), asObjects(live.StatefulSets), asObjects(live.DaemonSets)) {
-		r.objects[serverOf(obj).key] = obj
+		r.objects[podSetOf(obj).key] = obj
 	}
 	return sortedKeys(r.objects)
 }

@@ -32,19 +32,19 @@ func (c Conflict) Remedy() string {
 		c.Workload.Name, c.Other.Name, poddata.SharingRemedy)
 }
 
-// Conflicts returns the pairs of declared servers that the one-writer rule does not let run together. It lists each
+// Conflicts returns the pairs of declared workloads that the one-writer rule does not let run together. It lists each
 // pair in both directions. dirs may be nil.
 func Conflicts(declared *Declarations, dirs poddata.Directories) []Conflict {
 	p := prediction{dirs: dirs}
 	for _, key := range sortedKeys(declared.Workloads) {
 		if d := declared.Workloads[key]; !poddata.DeclaresSharing(declared.Releases[d.Release]) {
-			p.addServer(d.Object, d.Release)
+			p.addWorkload(d.Object, d.Release)
 		}
 	}
 
 	var conflicts []Conflict
-	for _, s := range p.servers {
-		conflicts = append(conflicts, p.copies(s, p.servers)...)
+	for _, s := range p.workloads {
+		conflicts = append(conflicts, p.copies(s, p.workloads)...)
 	}
 	return conflicts
 }
@@ -55,15 +55,15 @@ func Predict(docs []manifest.Document) []health.Problem {
 	p := prediction{dirs: poddata.Directories{}}
 	byKey := map[workload.Key]manifest.Document{}
 	for _, d := range docs {
-		byKey[serverOf(d.Object).key] = d
+		byKey[podSetOf(d.Object).key] = d
 		p.add(d.Object)
 	}
 	p.locateClaims()
 
 	var warnings []health.Problem
-	for i, s := range p.servers {
+	for i, s := range p.workloads {
 		d := byKey[s.key]
-		copies := p.copies(s, p.servers[:i])
+		copies := p.copies(s, p.workloads[:i])
 		exclusive, multiWriter := p.dataOfReplicas(s)
 		switch {
 		case len(copies) > 0:
@@ -83,18 +83,18 @@ func Predict(docs []manifest.Document) []health.Problem {
 
 // A prediction applies the one-writer rule to objects instead of pods.
 type prediction struct {
-	// servers are those that do not declare sharing. A workload may be there in several versions.
-	servers     []predictedServer
+	// workloads are those that do not declare sharing. A workload may be there in several versions.
+	workloads   []predictedWorkload
 	maxReplicas map[workload.Key]int32 // of autoscalers
 	claims      []*v1.PersistentVolumeClaim
 	volumes     []*v1.PersistentVolume
 	dirs        poddata.Directories
 }
 
-type predictedServer struct {
-	server
+type predictedWorkload struct {
+	podSet
 	release types.NamespacedName
-	// allPrograms caches [server.programs], because each server is compared with all others.
+	// allPrograms caches [podSet.programs], because each workload is compared with all others.
 	allPrograms []poddata.Program
 }
 
@@ -116,14 +116,14 @@ func (p *prediction) add(obj runtime.Object) {
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		scales(obj.Namespace, obj.Spec.ScaleTargetRef.Kind, obj.Spec.ScaleTargetRef.Name, obj.Spec.MaxReplicas)
 	default:
-		p.addServer(obj, types.NamespacedName{})
+		p.addWorkload(obj, types.NamespacedName{})
 	}
 }
 
-// addServer records an object if it is a server to which the rule applies. obj may be nil.
-func (p *prediction) addServer(obj runtime.Object, release types.NamespacedName) {
-	if s := serverOf(obj); s.replicas > 0 && !DeclaresSharing(obj) {
-		p.servers = append(p.servers, predictedServer{server: s, release: release, allPrograms: s.programs()})
+// addWorkload records an object if it is a workload to which the rule applies. obj may be nil.
+func (p *prediction) addWorkload(obj runtime.Object, release types.NamespacedName) {
+	if s := podSetOf(obj); s.replicas > 0 && !DeclaresSharing(obj) {
+		p.workloads = append(p.workloads, predictedWorkload{podSet: s, release: release, allPrograms: s.programs()})
 	}
 }
 
@@ -141,12 +141,12 @@ func (p *prediction) locateClaims() {
 	}
 }
 
-// conflicts returns all reasons for which a pod would wait. A server whose replicas would wait for each other is in
+// conflicts returns all reasons for which a pod would wait. A workload whose replicas would wait for each other is in
 // conflict with itself.
 func (p *prediction) conflicts() []Conflict {
 	var conflicts []Conflict
-	for i, s := range p.servers {
-		conflicts = append(conflicts, p.copies(s, p.servers[:i])...)
+	for i, s := range p.workloads {
+		conflicts = append(conflicts, p.copies(s, p.workloads[:i])...)
 		if exclusive, _ := p.dataOfReplicas(s); len(exclusive) > 0 {
 			conflicts = append(conflicts, Conflict{Workload: s.key, Other: s.key, Data: exclusive[0]})
 		}
@@ -155,7 +155,7 @@ func (p *prediction) conflicts() []Conflict {
 }
 
 // copies returns a conflict for each of the others that runs a program of s on the same data; see [facts.checkCopy].
-func (p *prediction) copies(s predictedServer, others []predictedServer) []Conflict {
+func (p *prediction) copies(s predictedWorkload, others []predictedWorkload) []Conflict {
 	var conflicts []Conflict
 	for _, other := range others {
 		sameChart := s.release.Name != "" && s.release == other.release
@@ -169,8 +169,8 @@ func (p *prediction) copies(s predictedServer, others []predictedServer) []Confl
 	return conflicts
 }
 
-// dataOfReplicas returns the data that all replicas of a server would write, split by [isMultiWriter].
-func (p *prediction) dataOfReplicas(s predictedServer) (exclusive, multiWriter []poddata.Location) {
+// dataOfReplicas returns the data that all replicas of a workload would write, split by [isMultiWriter].
+func (p *prediction) dataOfReplicas(s predictedWorkload) (exclusive, multiWriter []poddata.Location) {
 	if max(s.replicas, p.maxReplicas[s.key]) < 2 {
 		return nil, nil
 	}

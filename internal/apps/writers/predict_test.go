@@ -65,7 +65,7 @@ func TestConflicts(t *testing.T) {
 			Releases:  map[types.NamespacedName]map[string]string{shared: {poddata.SharingAnnotation: "true"}},
 		}
 		for i, d := range parse(t, database("api", twice), database("worker")) {
-			declared.Workloads[serverOf(d.Object).key] = Declaration{Document: d, Release: tc.releases[i]}
+			declared.Workloads[podSetOf(d.Object).key] = Declaration{Document: d, Release: tc.releases[i]}
 		}
 		if got := Conflicts(declared, nil); len(got) != tc.want {
 			t.Errorf("%s: got %v, want %d conflicts", name, got, tc.want)

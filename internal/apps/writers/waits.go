@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	danger = "two servers on the same files can destroy a database"
+	danger = "two instances of a program on the same files can destroy a database"
 
 	hintReplicas     = "use one replica; or, " + poddata.SharingRemedy
 	hintManualUpdate = "the workload replaces its pods only when you delete them"

@@ -33,7 +33,7 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 	if first := a.store.adoption().DeclinedFor; first != "" && a.cfg.Enforced == nil {
 		warnings = append(warnings, health.Problem{
 			Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Node(node), Field: "oneWriter",
-			Message: "the node lets two servers start on the same data, because " + first + " did so when the node was upgraded",
+			Message: "the node lets two instances of a program start on the same data, because " + first + " did so when the node was upgraded",
 			Hint:    "add the annotation " + poddata.SharingAnnotation + `: "true" to each workload that can share its files, and then set oneWriter to true in the node's configuration; or set it to false`,
 		})
 	}
@@ -42,14 +42,14 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 
 // runningWarnings reports each workload that has a running pod with the program and data of another pod.
 func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod) ([]health.Problem, error) {
-	var servers []succession.Writer
+	var running []succession.Writer
 	var programs [][]poddata.Program
 	for _, pod := range pods {
 		// After a restore, a pod that waits may still have the phase Running.
 		runs := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
 		if runs && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.DeletionTimestamp == nil {
 			w := succession.WriterOf(pod)
-			servers = append(servers, w)
+			running = append(running, w)
 			programs = append(programs, w.Programs())
 		}
 	}
@@ -58,8 +58,8 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 	directories := sync.OnceValues(func() (poddata.Directories, error) { return a.Directories(ctx) })
 	reported := map[workload.Key]bool{}
 	var warnings []health.Problem
-	for i, w := range servers {
-		for j, other := range servers {
+	for i, w := range running {
+		for j, other := range running {
 			isAlike := slices.ContainsFunc(programs[i], func(p poddata.Program) bool { return slices.ContainsFunc(programs[j], p.IsLike) })
 			if i == j || reported[w.Workload] || !isAlike {
 				continue
@@ -125,7 +125,7 @@ func (a *Arbiter) rolloutWarnings(ctx context.Context, r reader, live *workloads
 			continue
 		}
 
-		w, err := r.workload(ctx, serverOf(d).key)
+		w, err := r.workload(ctx, podSetOf(d).key)
 		if err != nil {
 			return warnings, err
 		}

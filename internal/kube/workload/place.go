@@ -35,7 +35,7 @@ type Places []Place
 func (places Places) With(key Key, pods []*v1.Pod) Places {
 	var current Places
 	for _, pod := range pods {
-		if Of(pod) == key && pod.Spec.NodeName != "" && isActive(pod) {
+		if Of(pod) == key && pod.Spec.NodeName != "" && IsActive(pod) {
 			requests := resource.PodRequests(pod, resource.PodResourcesOptions{UseStatusResources: true})
 			current = append(current, Place{Workload: key, PodUID: pod.UID, Requests: requests, Priority: ptr.Deref(pod.Spec.Priority, 0)})
 		}

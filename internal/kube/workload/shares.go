@@ -24,7 +24,7 @@ type Shares map[Key]Share
 func Count(pods []*v1.Pod) Shares {
 	shares := Shares{}
 	for _, pod := range pods {
-		if !isActive(pod) {
+		if !IsActive(pod) {
 			continue
 		}
 		key := Of(pod)
@@ -39,7 +39,8 @@ func Count(pods []*v1.Pod) Shares {
 	return shares
 }
 
-func isActive(pod *v1.Pod) bool {
+// IsActive reports whether a pod has neither ended nor been deleted.
+func IsActive(pod *v1.Pod) bool {
 	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
 }
 

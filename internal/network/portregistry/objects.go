@@ -37,7 +37,7 @@ func (r *Registry) adopt(ctx context.Context) {
 	}
 	r.Update(func(holds []Hold) []Hold {
 		for _, pod := range pods.Items {
-			if pod.Status.Phase == v1.PodRunning && isActive(&pod) {
+			if pod.Status.Phase == v1.PodRunning && workload.IsActive(&pod) {
 				holds = grant(holds, requestsOf(&pod))
 			}
 		}
@@ -89,7 +89,9 @@ func (r *Registry) isRequested(ctx context.Context, h Hold) (bool, error) {
 }
 
 func (r *Registry) isRequestedByPod(ctx context.Context, h Hold) (bool, error) {
-	requests := func(pod *v1.Pod) bool { return isActive(pod) && slices.ContainsFunc(requestsOf(pod), h.Concerns) }
+	requests := func(pod *v1.Pod) bool {
+		return workload.IsActive(pod) && slices.ContainsFunc(requestsOf(pod), h.Concerns)
+	}
 	if r.cfg.StaticPods != nil {
 		if pods, known := r.cfg.StaticPods(); !known || slices.ContainsFunc(pods, requests) {
 			return true, nil
@@ -97,10 +99,6 @@ func (r *Registry) isRequestedByPod(ctx context.Context, h Hold) (bool, error) {
 	}
 	pod, err := r.cfg.Client.CoreV1().Pods(h.Owner.Namespace).Get(ctx, h.Owner.Name, metav1.GetOptions{})
 	return err == nil && requests(pod), err
-}
-
-func isActive(pod *v1.Pod) bool {
-	return pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
 }
 
 // publishes reports whether a Service has a port on some address of the host.

@@ -45,15 +45,15 @@ const (
 
 func (c contents) isEmpty() bool { return c == absent || c == emptyDir }
 
-// stores are the claims and volumes of the node, as they will be once some documents are applied.
-type stores struct {
+// A volumeView has the claims and volumes of the node, as they will be once some documents are applied.
+type volumeView struct {
 	checker *Checker
 	// live are the claims in the API. claims has the new ones too, and names the volume that each will get.
 	live, claims map[types.NamespacedName]*v1.PersistentVolumeClaim
 	dirs         poddata.Directories
 }
 
-func (c *Checker) readStores(ctx context.Context, docs []manifest.Document) (*stores, error) {
+func (c *Checker) readVolumes(ctx context.Context, docs []manifest.Document) (*volumeView, error) {
 	claims, err := c.Cluster.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("list claims: %w", err)
@@ -67,7 +67,7 @@ func (c *Checker) readStores(ctx context.Context, docs []manifest.Document) (*st
 		return nil, fmt.Errorf("list StorageClasses: %w", err)
 	}
 
-	s := &stores{checker: c, live: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, claims: claimsIn(docs), dirs: poddata.Directories{}}
+	s := &volumeView{checker: c, live: map[types.NamespacedName]*v1.PersistentVolumeClaim{}, claims: claimsIn(docs), dirs: poddata.Directories{}}
 	for _, claim := range claims.Items {
 		s.live[types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}] = &claim
 	}
@@ -95,7 +95,7 @@ func (c *Checker) readStores(ctx context.Context, docs []manifest.Document) (*st
 
 // Directories returns the directories that the claims will have once some documents are applied.
 func (c *Checker) Directories(ctx context.Context, docs []manifest.Document) (poddata.Directories, error) {
-	s, err := c.readStores(ctx, docs)
+	s, err := c.readVolumes(ctx, docs)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentV
 }
 
 // bind predicts which existing volume each unbound claim gets, and finds the directories of all claims.
-func (s *stores) bind(volumes map[string]*v1.PersistentVolume, defaultClass *string) {
+func (s *volumeView) bind(volumes map[string]*v1.PersistentVolume, defaultClass *string) {
 	sorted := slices.SortedFunc(maps.Values(volumes), func(a, b *v1.PersistentVolume) int { return cmp.Compare(a.Name, b.Name) })
 	taken := map[string]*v1.PersistentVolume{}
 	for _, claim := range s.claims {
@@ -150,12 +150,12 @@ func (s *stores) bind(volumes map[string]*v1.PersistentVolume, defaultClass *str
 }
 
 // isBound reports false for a location in a claim that is missing or has no volume yet.
-func (s *stores) isBound(l poddata.Location) bool {
+func (s *volumeView) isBound(l poddata.Location) bool {
 	name, _, isClaim := l.Claim()
 	return !isClaim || (s.live[name] != nil && s.live[name].Status.Phase == v1.ClaimBound)
 }
 
-func (s *stores) inspect(ctx context.Context, l poddata.Location) contents {
+func (s *volumeView) inspect(ctx context.Context, l poddata.Location) contents {
 	if dir, ok := s.dirs.Resolve(l).HostPath(); ok {
 		return s.checker.inspectDir(ctx, dir)
 	}
@@ -166,8 +166,8 @@ func (s *stores) inspect(ctx context.Context, l poddata.Location) contents {
 	return unknown
 }
 
-// inspectMount is inspect for the store of any mount. Each pod gets a new emptyDir or ephemeral volume.
-func (s *stores) inspectMount(ctx context.Context, m poddata.Mount) contents {
+// inspectMount is inspect for the volume of any mount. Each pod gets a new emptyDir or ephemeral volume.
+func (s *volumeView) inspectMount(ctx context.Context, m poddata.Mount) contents {
 	switch ephemeral := m.Volume.Ephemeral; {
 	case m.Volume.EmptyDir != nil:
 		return emptyDir

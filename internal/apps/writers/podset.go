@@ -21,18 +21,18 @@ const (
 	kindClaim       = "PersistentVolumeClaim"
 )
 
-// hasController reports whether a workload is a server that replaces its pods.
+// hasController reports whether a workload has a controller that replaces its pods.
 func hasController(key workload.Key) bool {
 	return key.Kind == kindDeployment || key.Kind == kindStatefulSet || key.Kind == kindDaemonSet
 }
 
-// isServer reports whether a pod is meant to run until it is replaced, unlike the pod of a Job.
-func isServer(w succession.Writer) bool {
+// isLongRunning reports whether a pod is meant to run until it is replaced, unlike the pod of a Job.
+func isLongRunning(w succession.Writer) bool {
 	return hasController(w.Workload) || (w.Static && w.Pod.Spec.RestartPolicy == v1.RestartPolicyAlways)
 }
 
-// A server is the set of pods that one version of a workload asks for. The zero value asks for none.
-type server struct {
+// A podSet is the set of pods that one version of a workload asks for. The zero value asks for none.
+type podSet struct {
 	key      workload.Key
 	replicas int32
 	// spec returns the spec of a replica. The replicas differ only if hasOwnClaims is set.
@@ -40,11 +40,11 @@ type server struct {
 	hasOwnClaims bool
 }
 
-// serverOf returns the zero value for an object that is no server, and for nil.
-func serverOf(obj runtime.Object) server {
-	of := func(kind string, m metav1.ObjectMeta, replicas *int32, spec *v1.PodSpec) server {
+// podSetOf returns the zero value for an object that is not long-running, and for nil.
+func podSetOf(obj runtime.Object) podSet {
+	of := func(kind string, m metav1.ObjectMeta, replicas *int32, spec *v1.PodSpec) podSet {
 		key := workload.Key{Kind: kind, Namespace: m.Namespace, Name: m.Name}
-		return server{key: key, replicas: ptr.Deref(replicas, 1), spec: func(int32) *v1.PodSpec { return spec }}
+		return podSet{key: key, replicas: ptr.Deref(replicas, 1), spec: func(int32) *v1.PodSpec { return spec }}
 	}
 	switch obj := obj.(type) {
 	case *appsv1.Deployment:
@@ -61,11 +61,11 @@ func serverOf(obj runtime.Object) server {
 			return of(kindPod, obj.ObjectMeta, nil, &obj.Spec)
 		}
 	}
-	return server{}
+	return podSet{}
 }
 
 // specs returns the distinct specs of the replicas.
-func (s server) specs() []*v1.PodSpec {
+func (s podSet) specs() []*v1.PodSpec {
 	const limit = 1000 // no node runs more
 	count := min(s.replicas, 1)
 	if s.hasOwnClaims {
@@ -78,14 +78,14 @@ func (s server) specs() []*v1.PodSpec {
 	return specs
 }
 
-func (s server) programs() (programs []poddata.Program) {
+func (s podSet) programs() (programs []poddata.Program) {
 	for _, spec := range s.specs() {
 		programs = append(programs, poddata.Programs(s.key.Namespace, spec)...)
 	}
 	return programs
 }
 
-func (s server) written() (data []poddata.Location) {
+func (s podSet) written() (data []poddata.Location) {
 	for _, spec := range s.specs() {
 		data = append(data, poddata.Written(s.key.Namespace, spec)...)
 	}
