@@ -155,6 +155,19 @@ func newID() string {
 	return hex.EncodeToString(b[:])
 }
 
+// Holdfast returns the command that runs holdfast with args for this instance.
+func (in *Instance) Holdfast(args ...string) shellword.Line {
+	return in.WithRootDir(shellword.Command("holdfast")).Arg(args...)
+}
+
+// WithRootDir appends the flag that makes a suggested command act on this instance, unless it is the default one.
+func (in *Instance) WithRootDir(command shellword.Line) shellword.Line {
+	if in.Root == DefaultRoot {
+		return command
+	}
+	return command.Flag("--root-dir", in.Root)
+}
+
 // Command returns the shell words that run holdfast for this instance.
 func (in *Instance) Command() string { return "holdfast" + in.RootDirFlag() }
 
