@@ -137,6 +137,7 @@ func TestAPI(t *testing.T) {
 		{"token of a pod", testPodToken},
 		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
+		{"helm revisions", testHelmRevisions},
 		{"privileged", testPrivileged},
 		{"binding", testBinding},
 		{"runtime classes", testRuntimeClasses},
