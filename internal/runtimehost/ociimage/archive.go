@@ -146,6 +146,7 @@ const (
 	maxJSON    = 4 << 20   // bytes per document; a manifest has a few thousand
 	maxAllJSON = 64 << 20  // bytes of all retained documents
 	maxEntries = 1_000_000 // per archive
+	maxNames   = 128 << 20 // bytes of all names and link targets
 )
 
 // contents indexes a tar file: the size of each file, and the content of those that may be JSON.
@@ -158,6 +159,7 @@ type contents struct {
 func readContents(r io.Reader) (*contents, error) {
 	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}}
 	jsonBudget := maxAllJSON
+	nameBudget := maxNames
 	tr := tar.NewReader(r)
 	for {
 		h, err := tr.Next()
@@ -173,12 +175,16 @@ func readContents(r io.Reader) (*contents, error) {
 		if len(c.sizes)+len(c.links) > maxEntries {
 			return nil, fmt.Errorf("it contains more than %d files", maxEntries)
 		}
-		name := path.Clean(h.Name)
+		// The target of a symlink is stored with the link's directory, so a name can count twice.
+		if nameBudget -= 2*len(h.Name) + len(h.Linkname); nameBudget < 0 {
+			return nil, errors.New("the names of its files are too long")
+		}
+		name := strings.Clone(path.Clean(h.Name)) // h.Name may be a part of an extended header of 1 MiB
 		switch h.Typeflag {
 		case tar.TypeSymlink:
 			c.links[name] = path.Join(path.Dir(name), h.Linkname)
 		case tar.TypeLink:
-			c.links[name] = path.Clean(h.Linkname)
+			c.links[name] = strings.Clone(path.Clean(h.Linkname))
 		case tar.TypeReg:
 			c.sizes[name] = h.Size
 			if h.Size > maxJSON || int(h.Size) > jsonBudget {

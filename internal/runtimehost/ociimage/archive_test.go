@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -247,4 +248,18 @@ func FuzzReadArchive(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestNamesAreBounded(t *testing.T) {
+	const nameSize = 1 << 19
+	entry := pack(t, strings.Repeat("a", nameSize), "")
+	entry = entry[:len(entry)-1024] // without the end marker
+
+	var entries []io.Reader
+	for range maxNames / nameSize {
+		entries = append(entries, bytes.NewReader(entry))
+	}
+	if _, err := readContents(io.MultiReader(entries...)); err == nil || !strings.Contains(err.Error(), "too long") {
+		t.Errorf("got %v, want an error about long names", err)
+	}
 }
