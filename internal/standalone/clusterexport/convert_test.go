@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -42,6 +43,22 @@ func TestConvert(t *testing.T) {
 			equal(t, golden, got.String(), string(want))
 		})
 	}
+}
+
+func TestForgedRevisionsAreOmitted(t *testing.T) {
+	revision := func(name, release, label string) string {
+		return "apiVersion: v1, kind: Secret, metadata: {name: " + name + ", namespace: shop, labels: {owner: helm, name: " + release + ", " + label + ": x}}"
+	}
+	plan := planOf(t, sourceOf(t, documents(
+		revision("forged", "web", helmrecord.UntrustedLabel),
+		revision("owners", "web", helmrecord.ChartLabel),
+		revision("users", "other", helmrecord.UntrustedLabel),
+	)))
+	var names []string
+	for _, obj := range exported(t, plan) {
+		names = append(names, obj.GetName())
+	}
+	equal(t, "Secrets", names, []string{"owners", "users"})
 }
 
 func TestHelmRelease(t *testing.T) {

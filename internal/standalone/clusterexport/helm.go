@@ -1,14 +1,13 @@
 package clusterexport
 
 import (
-	"bytes"
-	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 )
 
 // helmSecretType is the type of the Secret in which Helm stores a revision of a release.
@@ -21,9 +20,8 @@ const helmSecretType = "helm.sh/release.v1"
 // Helm's field manager instead: an upgrade would then remove every field that is not in the chart, such as
 // a claim's volumeName or a key that an application has added to its Secret.
 func (p *planner) convertRelease(secret *object) error {
-	labels := secret.GetLabels()
-	release := fmt.Sprintf("Helm release %s/%s", secret.GetNamespace(), labels["name"])
-	if status := labels["status"]; strings.HasPrefix(status, "pending-") || status == "uninstalling" {
+	release := "Helm release " + releaseOf(secret)
+	if status := secret.GetLabels()["status"]; strings.HasPrefix(status, "pending-") || status == "uninstalling" {
 		p.noteText(topicBusyRelease, release+": "+status)
 	}
 	p.noteText(topicRelease, release)
@@ -39,36 +37,27 @@ func (p *planner) convertRelease(secret *object) error {
 	return unstructured.SetNestedField(secret.Object, base64.StdEncoding.EncodeToString(stored), "data", "release")
 }
 
-// withClientSideApply edits a stored revision, which is JSON, compressed with gzip, in base64.
+// withClientSideApply edits a stored revision.
 func withClientSideApply(stored []byte) ([]byte, error) {
 	const key = "apply_method"
-	compressed, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(stored)))
-	if err != nil {
-		return nil, err
-	}
 	var revision map[string]json.RawMessage
-	if err := json.NewDecoder(compressed).Decode(&revision); err != nil {
+	if err := helmrecord.Decode(stored, &revision); err != nil {
 		return nil, err
 	}
 	if string(revision[key]) != `"ssa"` {
 		return stored, nil
 	}
 	revision[key] = json.RawMessage(`"csa"`)
+	return helmrecord.Encode(revision)
+}
 
-	var out bytes.Buffer
-	text := base64.NewEncoder(base64.StdEncoding, &out)
-	compressor, err := gzip.NewWriterLevel(text, gzip.BestCompression) // Helm uses this level too, so the revision fits a Secret.
-	if err != nil {
-		return nil, err
-	}
-	if err := json.NewEncoder(compressor).Encode(revision); err != nil {
-		return nil, err
-	}
-	if err := compressor.Close(); err != nil {
-		return nil, err
-	}
-	if err := text.Close(); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
+// releaseOf returns the release of a revision's Secret, as NAMESPACE/NAME.
+func releaseOf(secret *object) string {
+	return secret.GetNamespace() + "/" + secret.GetLabels()["name"]
+}
+
+// isForgedRevision reports whether a user other than an administrator has added a Secret to the history of a
+// HelmChart's release. The node ignores that revision, but the owner's Helm would act on it in the cluster.
+func (p *planner) isForgedRevision(secret *object) bool {
+	return helmrecord.IsUntrusted(secret) && p.managedReleases.Has(releaseOf(secret))
 }
