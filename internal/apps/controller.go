@@ -258,6 +258,7 @@ func (c *Controller) load() error {
 	default:
 		c.adopted = true
 		for name, record := range records {
+			c.rememberReleases(record)
 			if a := newApplication(name, record); record.RemovedAt.IsZero() {
 				c.apps[name] = a
 			} else if !record.Incomplete {

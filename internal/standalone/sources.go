@@ -168,6 +168,7 @@ func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *ma
 		LookupLocal:        s.services.LookupLocal,
 		CacheDir:           s.env.in.Path("state", "charts"),
 		WorkDir:            s.env.in.Run("helm"),
+		StateFile:          s.env.in.Path("state", "releases.json"),
 		Cluster:            cluster,
 		Parser:             parser,
 		RepairRestrictions: s.env.rollsBackAutomatically(),

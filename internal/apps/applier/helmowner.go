@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -110,10 +111,10 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 	return true, nil
 }
 
-// hasRevisions reports whether a release has revisions. selector is appended to their label selector.
+// hasRevisions reports whether a release has trusted revisions. selector is appended to their label selector.
 func (s session) hasRevisions(ctx context.Context, release types.NamespacedName, selector string) (bool, error) {
 	secrets := s.metadata.Resource(s.resources[secretKind].gvr).Namespace(release.Namespace)
-	revisions, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: "owner=helm,name=" + release.Name + selector})
+	revisions, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: helmrecord.TrustedSelector + ",name=" + release.Name + selector})
 	if err != nil {
 		return false, err
 	}

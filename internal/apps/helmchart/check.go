@@ -160,7 +160,7 @@ func readChartFile(data []byte) ([]byte, error) {
 	for {
 		header, err := files.Next()
 		switch {
-		case limited.N == 0:
+		case limited.N == 0, err == nil && header.Size > maxUnpacked: // a sparse file is larger than its part of the archive
 			return nil, errTooLarge
 		case errors.Is(err, io.EOF) && found:
 			return text, nil

@@ -72,6 +72,7 @@ func TestCheck(t *testing.T) {
 		"a fraction":                         {oci + "  set: {image.tag: 1.10}\n", "a.yaml:6: spec.set[image.tag]: a number with a fraction"},
 		"no archive":                         {"  chartContent: c2hvcA==\n", "a.yaml:5: spec.chartContent: not a gzip archive"},
 		"a damaged archive":                  {chartContent(t, 2, 1), "a.yaml:5: spec.chartContent: the archive is damaged: unexpected EOF"},
+		"a large sparse file":                {chartContent(t, 1<<10, 0), "a.yaml:5: spec.chartContent: the chart is larger than 100 MiB unpacked"},
 		"a large archive":                    {chartContent(t, 100, 100), "a.yaml:5: spec.chartContent: the chart is larger than 100 MiB unpacked; list its large files in .helmignore"},
 		"a timeout without unit":             {oci + "  timeout: 300\n", "a.yaml:6: spec.timeout: expected a duration"},
 	} {

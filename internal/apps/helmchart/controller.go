@@ -2,6 +2,7 @@ package helmchart
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -28,6 +29,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 // Config configures a Controller. All fields are required.
@@ -43,6 +45,8 @@ type Config struct {
 	// CacheDir contains downloaded charts, and WorkDir contains temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string
+	// StateFile names the releases that the Controller may remove.
+	StateFile string
 	// Cluster and Parser inspect hooks and decode the objects of releases.
 	Cluster *rollout.Cluster
 	Parser  *manifest.Parser
@@ -74,6 +78,7 @@ type Controller struct {
 	cleanWorkDir sync.Once
 	repositories remote.Gate
 	deletions    deletions
+	managed      *managedReleases
 
 	// The fields below are owned by Run.
 
@@ -123,6 +128,7 @@ func New(cfg Config) (*Controller, error) {
 		reconciled:    notify.NewSignal(),
 		valuesChanged: notify.NewSignal(),
 		renderings:    semaphore.NewWeighted(maxRunning),
+		managed:       newManagedReleases(cfg.StateFile),
 	}
 	c.desired.Store(&desiredState{})
 	c.statuses.Store(&map[string]Status{})
@@ -150,8 +156,15 @@ func (c *Controller) OnImagesImported() {
 	}
 }
 
-// Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil.
+// Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil. It fails if its
+// state file was written by a newer release.
 func (c *Controller) Run(ctx context.Context) error {
+	if err := c.managed.load(); errors.Is(err, statefile.ErrNewer) {
+		return err
+	} else if err != nil {
+		c.cfg.Log.Warn("cannot read the list of managed releases; a release without a file may stay installed", "err", err)
+	}
+
 	c.cleanWorkDir.Do(c.removeWorkDir)
 	defer c.running.Wait()
 	var secrets, objects rungroup.Set[schema.GroupVersionResource]

@@ -152,7 +152,8 @@ func (o *operation) failureOf(ctx context.Context, cause error) failure {
 
 // adoptUnfinished turns a failed or interrupted revision into the deployed revision, if it has changed objects.
 // Helm computes an upgrade from the deployed revision, and would otherwise leave in place the fields and
-// objects that only the unfinished revision has.
+// objects that only the unfinished revision has. A revision from before the release's adoption is not the node's
+// own, and is never applied.
 func (o *operation) adoptUnfinished(ctx context.Context) error {
 	last := o.history.last()
 	unfinished, err := o.contentOf(ctx, last)
@@ -161,7 +162,7 @@ func (o *operation) adoptUnfinished(ctx context.Context) error {
 	}
 
 	switch {
-	case unfinished.wasApplied():
+	case last.origin != "" && unfinished.wasApplied():
 		if err := o.changeRelease(ctx, "rollback", o.release.Name, strconv.Itoa(last.number), "--no-hooks", maxHistory); err != nil {
 			// The API may reject the objects of that revision. The upgrade may correct them, so it continues.
 			o.cfg.Log.Warn("cannot make the failed revision the base of an upgrade", "name", o.release.String(), "err", err)

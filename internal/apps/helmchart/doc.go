@@ -15,13 +15,30 @@
 // removed release is uninstalled but retains its history, so the return of its document is a rollback
 // without hooks.
 //
-// The package has no state file. What is installed, and what has failed, is recorded
-// in the metadata of the Secrets in which Helm stores each revision. So a restart runs
-// no Helm command, and the records in a restored store match the objects in that store.
+// What is installed, and what has failed, is recorded in the metadata of the Secrets in which Helm stores
+// each revision. So a restart runs no Helm command, and the records in a restored store match the objects
+// in that store.
+//
+// # Trust
+//
+// The node acts on a revision as an administrator, but whoever may edit the release's namespace can write
+// Secrets there. Three rules keep such a user from directing the node:
+//
+//   - The API labels each revision that a user other than an administrator writes; see package helmrecord.
+//     Neither the node nor its Helm sees such a revision, and it is deleted from a HelmChart's release.
+//   - The API lets only administrators change or delete the revisions of a HelmChart.
+//   - The node removes only the releases that its state file names.
+//
+// Digests of the node's own revisions would not do. They could not tell the owner's Helm commands from a
+// user's, or bring back an overwritten revision. They would also disown every revision that an older
+// release of Holdfast writes after a downgrade, and every revision that another tool restores. The label is
+// stored with its revision, so no restore separates them. In exchange, whatever was written while a release
+// before 0.10.0 served the API counts as an administrator's.
 //
 //	spec.go, check.go        the documents
 //	goal.go, render.go       what the caller sets and reads; the objects of a version that is not applied
 //	revision.go, release.go  the record in the API, and the objects that it lists
+//	untrusted.go, managed.go revisions that the node ignores; releases that it may remove
 //	plan.go                  the next step for a release, a pure function
 //	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
 //	queue.go, chartname.go   the steps that wait for other releases

@@ -26,21 +26,18 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-const (
-	// deleteTimeout bounds a deletion, which waits for the pods of a workload to stop.
-	deleteTimeout = 10 * time.Minute
-	// revisionPrefix begins the name of each Secret in which Helm stores a revision.
-	revisionPrefix = "sh.helm.release.v1."
-)
+// deleteTimeout bounds a deletion, which waits for the pods of a workload to stop.
+const deleteTimeout = 10 * time.Minute
 
 // taskKinds maps the resources of the hooks that have containers to their kinds.
 var taskKinds = map[schema.GroupResource]string{batchv1.Resource("jobs"): "Job", corev1.Resource("pods"): "Pod"}
 
 // A guard is the transport of the proxy between one Helm command and the API. It applies the rules for
-// which Helm has no option: what may be deleted, adopted, replaced and shrunk.
+// which Helm has no option: which revisions Helm sees, and what may be deleted, adopted, replaced and shrunk.
 type guard struct {
 	next    http.RoundTripper
 	applier *applier.Applier
@@ -54,6 +51,8 @@ type guard struct {
 	revision int
 	// rendered returns the objects of the revision that the command creates.
 	rendered func(context.Context) ([]*unstructured.Unstructured, error)
+	// deleteIfUntrusted is [Controller.deleteIfUntrusted].
+	deleteIfUntrusted func(ctx context.Context, namespace, name string) error
 	// passwords are the values of Secrets that the command must not change.
 	passwords secretValues
 	// isIrreplaceable reports whether a rollback must not delete an object. It is nil for other steps.
@@ -91,11 +90,16 @@ func (g *guard) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 
 	t := target{resource: schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, namespace: info.Namespace, name: info.Name, path: req.URL.Path}
-	isRevision := t.resource == corev1.Resource("secrets") && strings.HasPrefix(t.name, revisionPrefix)
-	if isRevision && info.Verb == "update" {
+	isSecret := t.resource == corev1.Resource("secrets")
+	isRevision := isSecret && strings.HasPrefix(t.name, helmrecord.NamePrefix)
+	switch {
+	case isSecret && info.Verb == "list":
+		return g.listSecrets(req)
+	case isRevision && info.Verb == "get":
+		return g.getRevision(req, t)
+	case isRevision && info.Verb == "update":
 		return g.updateRevision(req)
-	}
-	if !info.IsResourceRequest || isRevision || info.Subresource != "" {
+	case !info.IsResourceRequest || isRevision || info.Subresource != "":
 		return g.next.RoundTrip(req)
 	}
 
@@ -195,7 +199,7 @@ func (g *guard) create(req *http.Request, t target) (*http.Response, error) {
 	if obj.UnmarshalJSON(body) != nil {
 		// Helm sends the objects of a chart as JSON, and the Secret of a revision as protobuf.
 		g.hasRevision.Store(true)
-		return g.sendRevision(req, body)
+		return g.createRevision(req, body)
 	}
 
 	t.name = obj.GetName()

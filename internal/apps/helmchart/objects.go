@@ -103,6 +103,9 @@ func (r *round) loadObjects(ctx context.Context, op *operation, objects *objectS
 		keys = slices.DeleteFunc(keys, func(key manifest.Key) bool {
 			return rollout.IsJob(key) || !op.history.wasDeployed() || (applied.status != statusDeployed && !rollout.IsWorkload(key))
 		})
+		if applied.origin == "" {
+			keys = nil // the revision is from before the release's adoption, so the node has not rendered it
+		}
 		*objects = objectState{applied: applied, keys: keys, resources: objects.resources, summary: c.documents(r.cfg.Parser, op.chart, isInSummary)}
 		break
 	}

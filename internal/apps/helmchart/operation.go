@@ -186,6 +186,8 @@ func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 		sizes:     sizes,
 		revision:  o.history.last().number + 1,
 		passwords: o.passwords,
+
+		deleteIfUntrusted: o.deleteIfUntrusted,
 	}
 	if o.step == stepRollback {
 		o.guard.isIrreplaceable = o.isIrreplaceable

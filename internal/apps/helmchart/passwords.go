@@ -1,16 +1,13 @@
 package helmchart
 
 import (
-	"bytes"
 	"cmp"
-	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 )
 
 // Each rendering of a chart has new random passwords, but a database keeps the password of its first start.
@@ -42,8 +41,7 @@ func (g *guard) sendRevision(req *http.Request, body []byte) (*http.Response, er
 	}
 	obj, _, _ := scheme.Codecs.UniversalDeserializer().Decode(body, nil, nil) // the API reports an invalid body
 	secret, ok := obj.(*corev1.Secret)
-	// Helm names the Secret after the revision's number.
-	if !ok || secret.Name != revisionPrefix+g.deletion.Release.Name+".v"+strconv.Itoa(g.revision) {
+	if !ok || secret.Name != g.revisionName() {
 		return g.send(req, body)
 	}
 
@@ -60,7 +58,7 @@ func (g *guard) sendRevision(req *http.Request, body []byte) (*http.Response, er
 // insertInRelease is insertInManifest for a revision in Helm's encoding.
 func (v secretValues) insertInRelease(data []byte, namespace string) ([]byte, error) {
 	var release map[string]any
-	err := decodeRelease(data, &release)
+	err := helmrecord.Decode(data, &release)
 	if err != nil {
 		return nil, err
 	}
@@ -70,11 +68,7 @@ func (v secretValues) insertInRelease(data []byte, namespace string) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-
-	var compressed bytes.Buffer
-	w := gzip.NewWriter(&compressed)
-	err = errors.Join(json.NewEncoder(w).Encode(release), w.Close())
-	return base64.StdEncoding.AppendEncode(nil, compressed.Bytes()), err
+	return helmrecord.Encode(release)
 }
 
 // insertInManifest returns the manifest of a revision with the values in place of those that the chart has

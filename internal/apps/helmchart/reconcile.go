@@ -51,14 +51,14 @@ func (r *round) reconcile(ctx context.Context) error {
 	r.report.problems = slices.Clone(r.desired.problems)
 	r.report.others = slices.Clone(r.desired.warnings)
 
-	errs := []error{r.rewriteUnmasked(ctx, histories)}
+	errs := []error{r.deleteUntrusted(ctx, histories), r.rewriteUnmasked(ctx, histories)}
 
 	// Removals come first, so that a chart that is renamed or moved can wait for its predecessor.
 	r.leaving = map[types.NamespacedName]peer{}
 	releases := r.sortedReleases()
 	for _, release := range releases {
 		hasDocument := r.desired.charts[release] != nil
-		if hasDocument || !r.desired.prune {
+		if hasDocument || !r.desired.prune || !r.managed.has(release) {
 			continue
 		}
 		op := r.newOperation(release, histories[release])
@@ -76,6 +76,7 @@ func (r *round) reconcile(ctx context.Context) error {
 		errs = append(errs, r.syncChart(ctx, op))
 		statuses[release.String()] = op.status(r.releases[release])
 	}
+	errs = append(errs, r.managed.save(r.releases))
 	r.cfg.Report(r.report.problems, r.report.others)
 	r.trimCache(r.desired.chartSet)
 	r.statuses.Store(&statuses)
@@ -114,6 +115,7 @@ func (r *round) track(histories map[types.NamespacedName]history) {
 
 	for release, state := range r.releases {
 		if r.desired.charts[release] != nil {
+			r.managed.add(release.String())
 			continue
 		}
 		state.objects = objectState{}
@@ -140,6 +142,9 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	// Some releases are never removed, however long their documents are missing.
 	longAbsence := absence{mark: mark, mayReturn: false}
 	if planRemoval(op.history, longAbsence) == stepNone {
+		if !state.isRunning() {
+			r.managed.forget(op.release)
+		}
 		return nil
 	}
 

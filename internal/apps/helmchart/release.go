@@ -1,12 +1,8 @@
 package helmchart
 
 import (
-	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
@@ -151,22 +148,15 @@ func (o *operation) contentOf(ctx context.Context, r revision) (content, error) 
 	if err != nil {
 		return content{}, fmt.Errorf("read revision %d: %w", r.number, err)
 	}
+	if helmrecord.IsUntrusted(secret) {
+		return content{}, fmt.Errorf("read revision %d: a user other than an administrator has just changed it", r.number)
+	}
+
 	var c content
-	if err := decodeRelease(secret.Data["release"], &c); err != nil {
+	if err := helmrecord.Decode(secret.Data["release"], &c); err != nil {
 		return content{}, fmt.Errorf("decode revision %d: %w", r.number, err)
 	}
 	return c, nil
-}
-
-// decodeRelease decodes a revision in Helm's encoding, without loss of digits.
-func decodeRelease(data []byte, into any) error {
-	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
-	if err != nil {
-		return err
-	}
-	decoder := json.NewDecoder(text)
-	decoder.UseNumber()
-	return decoder.Decode(into)
 }
 
 // objectsOf returns the objects of a revision.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -22,7 +23,7 @@ import (
 // next revision, and drops the annotations whenever it rewrites the Secret.
 const (
 	// originLabel is originCreated or originAdopted.
-	originLabel = "holdfast.dev/chart"
+	originLabel = helmrecord.ChartLabel
 	// digestLabel identifies the documents and values that the revision was made from.
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
@@ -139,9 +140,9 @@ func (h history) wasDeployed() bool {
 	return ok
 }
 
-// histories returns the history of every release in a namespace, or in all.
+// histories returns the history of every release in a namespace, or in all, without untrusted revisions.
 func (c *Controller) histories(ctx context.Context, namespace string) (map[types.NamespacedName]history, error) {
-	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: "owner=helm"})
+	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: helmrecord.TrustedSelector})
 	if err != nil {
 		return nil, fmt.Errorf("list Helm releases: %w", err)
 	}
