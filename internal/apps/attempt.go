@@ -76,7 +76,7 @@ func (c *Controller) evaluate(ctx context.Context, p *plan, r preflight.Request,
 	}
 
 	p.edit.Others = r.Others
-	p.edit.RestartOnChange = c.cfg.RestartOnChange
+	p.edit.RestartOnChange = c.cfg.Checks.RestartsOnChange()
 	r.Edit = p.edit
 	r.Declared = c.Declarations()
 	r.History.Restores = p.to.Restored || p.wasGood

@@ -83,8 +83,6 @@ type Config struct {
 	StateDir, AppliedFile string
 	// Automatic enables the rollback of applications that have no rollback policy.
 	Automatic bool
-	// RestartOnChange makes the edit of a ConfigMap or Secret replace the pods that use it.
-	RestartOnChange bool
 
 	// Report receives, after each round, why changes are held, and the problems of rollouts, which may have
 	// log lines. Its calls do not overlap.

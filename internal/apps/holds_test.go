@@ -27,7 +27,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -37,34 +36,37 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/test/harness/apptest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A hold's cause is in the edit, or in the node. The latter also holds the commands.
 const (
 	withEdit    = "edit diff start"
-	everyCaller = "edit diff start restart paused update"
+	everyCaller = "edit diff start restart paused update rollback"
+	withAgent   = "edit start restart paused update rollback"
 )
 
 // TestEveryCallerHolds runs each hold of package preflight through each caller. The callers that a row names must
-// report its problem exactly once, and the others must go ahead.
+// report its problem exactly once, and the others must go ahead. If diff goes ahead, it must name the omitted check.
 func TestEveryCallerHolds(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// The edit replaces old by new, and prepare changes the node.
-		old, new      string
-		prepare       func(*holdNode)
-		want, callers string
+		old, new               string
+		prepare                func(*holdNode)
+		want, callers, omitted string
 	}{
 		"nothing is wrong": {},
 		"data":             {old: "/data}", new: "/typo}", want: "would start on the empty", callers: withEdit},
-		"an image":         {old: "db:1", new: "typo:1", want: "manifest unknown", callers: "edit start"},
+		"an image":         {old: "db:1", new: "typo:1", want: "manifest unknown", callers: "edit start", omitted: "pulls"},
 		"a port":           {old: "containerPort: 1", new: "containerPort: 1, hostPort: 80", want: "httpd", callers: withEdit},
 		"an object":        {old: "value: first", new: "value: rejected", want: "the API rejects it", callers: withEdit},
 		"a reference": {want: "settings does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, n.api.CoreV1().ConfigMaps("default").Delete(n.t.Context(), "settings", metav1.DeleteOptions{}))
 		}},
-		"a full store": {want: "accepts no new objects", callers: everyCaller, prepare: func(n *holdNode) {
-			n.checks.Shortage = func() *health.Problem { return &health.Problem{} }
+		"a full store": {want: "accepts no new objects", callers: withAgent, omitted: "the store's free space", prepare: func(n *holdNode) {
+			n.shortage.Store(&health.Problem{})
 		}},
 		"admission": {want: "the API would reject the new pod", callers: everyCaller, prepare: func(n *holdNode) {
 			n.checks.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, apierrors.NewBadRequest("no") }
@@ -76,17 +78,28 @@ func TestEveryCallerHolds(t *testing.T) {
 		"a hostPath": {want: "films does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, os.Rename(n.dir+"/films", n.dir+"/flims"))
 		}},
-		"a root image": {want: "has runAsNonRoot", callers: "edit start restart paused update", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
-		"hidden data": {want: "would erase", callers: "edit diff update", prepare: func(n *holdNode) {
-			n.checks.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
+		"a seccomp profile": {want: "db.json does not exist", callers: everyCaller, prepare: func(n *holdNode) {
+			testkit.Must(n.t, os.Remove(n.dir+"/kubelet/seccomp/db.json"))
+		}},
+		"a root image": {want: "has runAsNonRoot", callers: withAgent, omitted: "the users", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
+		"a VOLUME":     {old: "mountPath: /data,", new: "mountPath: /typo,", want: "declares as a VOLUME", callers: "edit start", omitted: "VOLUME directories"},
+		"hidden data": {want: "would erase", callers: "edit update rollback", omitted: "hidden volumes", prepare: func(n *holdNode) {
+			n.hiddenData.Store(&health.Problem{})
 		}},
 	} {
+		isOmitted := tc.callers != "" && !strings.Contains(tc.callers, "diff")
+		if isOmitted && (tc.omitted == "" || !strings.Contains(fmt.Sprint(Unpredicted()), tc.omitted)) {
+			t.Errorf("%s: diff omits the check, but names only %q", name, Unpredicted())
+		}
 		for caller := range strings.FieldsSeq(everyCaller) {
 			t.Run(name+"/"+caller, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := startHoldNode(t)
-					if caller == "start" {
+					switch caller {
+					case "start":
 						testkit.Must(t, n.Stop(t.Context(), "db"))
+					case "rollback":
+						n.try("edit", n.workload("db", "value: first", "value: second"))
 					}
 					if tc.prepare != nil {
 						tc.prepare(n)
@@ -141,6 +154,26 @@ func TestEditsOfOneCommit(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// An edit of a ConfigMap replaces the pods that use it, so their replacements are checked.
+func TestEditOfConfiguration(t *testing.T) {
+	for _, caller := range []string{"edit", "diff"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			withSettings := func(data string) []manifest.Document {
+				docs := apptest.Parse(t, apptest.Settings(data))
+				docs[0].File = "db.yaml"
+				return append(docs, n.workload("db"))
+			}
+			n.write(withSettings("a: first")...)
+			time.Sleep(2 * time.Minute)
+			testkit.Must(t, os.Rename(n.dir+"/films", n.dir+"/flims"))
+			if got := n.try(caller, withSettings("a: second")...); !strings.Contains(got, "could not start") {
+				t.Errorf("%s: got %q, want the edit held", caller, got)
+			}
+		})
 	}
 }
 
@@ -211,10 +244,11 @@ type holdNode struct {
 	api    *fake.Clientset
 	checks *preflight.Checker
 	// build is what the registry has for any tag.
-	build     atomic.Int32
-	isRoot    atomic.Bool
-	held      atomic.Pointer[[]manifest.Problem]
-	stopAgent func()
+	build                atomic.Int32
+	isRoot               atomic.Bool
+	shortage, hiddenData atomic.Pointer[health.Problem]
+	held                 atomic.Pointer[[]manifest.Problem]
+	stopAgent            func()
 }
 
 // startHoldNode returns a node on which the application db and some others are good.
@@ -225,12 +259,18 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 	n := &holdNode{t: t, dir: t.TempDir(), api: fake.NewClientset(node, &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "settings"}})}
 	testkit.WriteFile(t, n.dir+"/data/table", "precious")
 	testkit.WriteFile(t, n.dir+"/films/film", "")
+	testkit.WriteFile(t, n.dir+"/kubelet/seccomp/db.json", "")
 
 	cluster := &rollout.Cluster{Client: n.api, PortConflicts: func(_ context.Context, requests []hostport.Request) ([]hostport.Conflict, error) {
 		return []hostport.Conflict{{Request: requests[0], Process: "httpd"}}, nil
 	}}
-	n.checks = &preflight.Checker{Cluster: cluster, Data: &datacheck.Checker{Cluster: cluster}, DryRun: n.dryRun, OneWriter: func() bool { return true }}
-	n.checks.LocalImage = holdImages{n: n}.LocalImage
+	n.checks = preflight.New(preflight.Config{
+		Instance:  &instance.Instance{Root: n.dir, Defaults: instance.UpstreamDefaults},
+		Cluster:   cluster,
+		DryRun:    n.dryRun,
+		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
+		OneWriter: func() bool { return true },
+	}, holdImages{n: n})
 	log := slog.New(slog.DiscardHandler)
 	n.startAgent(Config{
 		Cluster: cluster, Checks: n.checks, Applier: holdApplier{n: n}, Parser: apikinds.NewParser(), Log: log,
@@ -272,7 +312,7 @@ func (n *holdNode) startAgent(cfg Config) {
 func (n *holdNode) workload(name string, replacements ...string) manifest.Document {
 	n.t.Helper()
 	text := fmt.Sprintf(`{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: %s, namespace: default}, spec: {selector: {matchLabels: {a: b}}, template: {
-  metadata: {labels: {a: b}}, spec: {securityContext: {runAsNonRoot: true},
+  metadata: {labels: {a: b}}, spec: {securityContext: {runAsNonRoot: true, seccompProfile: {type: Localhost, localhostProfile: db.json}},
   volumes: [{name: data, hostPath: {path: %[2]s/data}}, {name: films, hostPath: {path: %[2]s/films, type: Directory}}],
   containers: [{name: c, image: db:1, ports: [{containerPort: 1}], resources: {requests: {cpu: 500m}},
   env: [{name: V, value: first}], envFrom: [{configMapRef: {name: settings}}],
@@ -324,9 +364,7 @@ func (n *holdNode) try(caller string, edited ...manifest.Document) string {
 		for _, r := range records {
 			applied = append(applied, r.Active.Documents...)
 		}
-		checks := *n.checks
-		checks.LocalImage = nil // a preview reads no images
-		predictions, err := Predict(ctx, &checks, records, applied, edited, nil)
+		predictions, err := Predict(ctx, n.checks.Config, records, applied, edited, nil)
 		testkit.Must(n.t, err)
 		for _, p := range predictions {
 			problems = slices.Concat(problems, p.Problems, p.Warnings)
@@ -334,6 +372,8 @@ func (n *holdNode) try(caller string, edited ...manifest.Document) string {
 	case "update":
 		n.build.Add(1)
 		_, err = n.UpdateImages(ctx, "db", control.UpdateOptions{})
+	case "rollback":
+		_, err = n.RollBack(ctx, "db", 1)
 	case "paused":
 		testkit.Must(n.t, n.Pause(ctx, "db"))
 		fallthrough
@@ -401,4 +441,16 @@ func (h holdImages) PrefetchImage(_ context.Context, r pinning.Request) (*runtim
 
 func (h holdImages) LocalImage(context.Context, string) (*runtimeapi.Image, error) {
 	return h.n.image(), nil
+}
+
+// The methods below make holdImages a [preflight.Agent].
+
+func (holdImages) ImageVolumes(context.Context, string) ([]string, error) {
+	return []string{"/data"}, nil
+}
+
+func (h holdImages) Shortage() *health.Problem { return h.n.shortage.Load() }
+
+func (h holdImages) HiddenData(context.Context, *v1.Pod) *health.Problem {
+	return h.n.hiddenData.Load()
 }

@@ -42,9 +42,15 @@ func SavedRecords(stateDir string, parser *manifest.Parser) (map[string]*revisio
 	return records, err
 }
 
-// Predict runs the checks that the node would run if desired replaced applied. It changes nothing, pulls no
-// image and renders no chart. others are applied documents that stay as they are.
-func Predict(ctx context.Context, checks *preflight.Checker, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
+// Unpredicted names what the node checks, and [Predict] does not.
+func Unpredicted() []string {
+	return append([]string{"pulls", "the objects of charts"}, preflight.NoAgent{}.Omitted()...)
+}
+
+// Predict runs the checks that the node would run if desired replaced applied, except for [Unpredicted]. It changes
+// nothing. others are applied documents that stay as they are.
+func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
+	checks := preflight.New(cfg, preflight.NoAgent{})
 	all := slices.Concat(desired, others)
 	in := newInput(manifestdir.Set{Documents: all}, true)
 	whole := rollout.Edit{Before: applied, After: desired}
@@ -52,6 +58,11 @@ func Predict(ctx context.Context, checks *preflight.Checker, records map[string]
 
 	var predictions []Prediction
 	var admitted []manifest.Document
+	for _, record := range records {
+		if len(record.KeptPlaces) > 0 {
+			admitted = append(admitted, record.Active.Documents...)
+		}
+	}
 	for _, app := range in.applications {
 		charts, after := helmchart.Split(app.Documents)
 		edit := rollout.Edit{After: after, Opaque: len(charts) > 0, Expected: desired}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 func TestPredictionKnowsGoodFiles(t *testing.T) {
@@ -36,7 +37,7 @@ func TestPredictionOfANewServiceOnATakenPort(t *testing.T) {
 		},
 	}
 	desired := inputOf(t, "cache=Service/cache@8081").applications[0].Documents
-	got, err := Predict(t.Context(), &preflight.Checker{Cluster: cluster}, nil, nil, desired, nil)
+	got, err := Predict(t.Context(), preflight.Config{Instance: &instance.Instance{}, Cluster: cluster}, nil, nil, desired, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -23,6 +22,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 var errKilled = errors.New("the agent was killed")
@@ -51,20 +52,22 @@ func (w *world) startAgent() {
 	cluster := &rollout.Cluster{Client: simClient{w: w}, PortConflicts: w.portConflicts, LogTail: func(context.Context, health.Problem) string { return "" }}
 	g.Controller = New(Config{
 		Cluster: cluster,
-		Checks: &preflight.Checker{
-			Cluster: cluster,
-			Data:    &datacheck.Checker{Cluster: cluster, ImageVolumes: w.imageVolumes},
-			DryRun:  func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
-		},
-		Applier:         simApplier{g},
-		Pins:            pins,
-		Metadata:        simMetadata{w: w},
-		Parser:          w.parser,
-		StateDir:        w.dir,
-		AppliedFile:     filepath.Join(w.dir, "applied.json"),
-		Automatic:       w.automatic,
-		RestartOnChange: w.restartOnChange,
-		Log:             log,
+		Checks: preflight.New(preflight.Config{
+			Instance:  &instance.Instance{Root: w.dir},
+			Settings:  nodeconfig.Config{RestartOnChange: &w.restartOnChange},
+			Cluster:   cluster,
+			DryRun:    func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
+			DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
+			OneWriter: func() bool { return true },
+		}, simFacts{w: w}),
+		Applier:     simApplier{g},
+		Pins:        pins,
+		Metadata:    simMetadata{w: w},
+		Parser:      w.parser,
+		StateDir:    w.dir,
+		AppliedFile: filepath.Join(w.dir, "applied.json"),
+		Automatic:   w.automatic,
+		Log:         log,
 		Report: func(held []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
 			g.held = held
@@ -86,6 +89,16 @@ func (w *world) startAgent() {
 	}
 	w.agent = g
 	w.scan()
+}
+
+// simFacts is the [preflight.Agent] of a node whose store has room, and whose images have no user.
+type simFacts struct {
+	preflight.NoAgent
+	w *world
+}
+
+func (f simFacts) ImageVolumes(ctx context.Context, image string) ([]string, error) {
+	return f.w.imageVolumes(ctx, image)
 }
 
 // planKill kills the agent before one of its next writes.

@@ -52,7 +52,7 @@ func (c *Controller) Resume(ctx context.Context, name string) error {
 // revertDrift prepares the end of a pause. If the active revision resets a ConfigMap or Secret, its pods are
 // replaced as after an edit.
 func (c *Controller) revertDrift(ctx context.Context, a *application) error {
-	edit := rollout.Edit{After: a.objects, Others: c.objectsOfOthers(a), Opaque: len(a.Active.Charts) > 0, RestartOnChange: c.cfg.RestartOnChange}
+	edit := rollout.Edit{After: a.objects, Others: c.objectsOfOthers(a), Opaque: len(a.Active.Charts) > 0, RestartOnChange: c.cfg.Checks.RestartsOnChange()}
 	all, err := edit.RevertDrift(ctx, a.Reconfigurations, c.cfg.Cluster.Data, time.Now())
 	if err != nil {
 		return err

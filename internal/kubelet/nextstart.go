@@ -35,8 +35,14 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 	if len(pods) == 0 {
 		return nil
 	}
+	node := k.env.nodeInfo.Node()
+	var handlers []v1.NodeRuntimeHandler
+	if node != nil {
+		handlers = node.Status.RuntimeHandlers
+	}
 	return nextstart.Problems(nextstart.Node{
-		Admission: podadmit.Node{Node: k.env.nodeInfo.Node(), AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls},
+		Handlers:  handlers,
+		Admission: podadmit.Node{Node: node, AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls},
 		Object: memoize(func(ref podvolumes.Ref) (apiruntime.Object, error) {
 			if ref.Kind == podvolumes.RefServiceAccount { // the store does not watch ServiceAccounts
 				return k.objects.store.GetServiceAccount(ctx, ref.Namespace, ref.Name)

@@ -56,7 +56,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		MoreNames:         a.addresses.DynamicNames,
 		TokenIssuer:       env.cfg.ServiceAccountIssuer,
 		ExtendedPodFields: env.storesExtendedPodFields(),
-		Preemption:        env.preemptsPods(),
+		Preemption:        env.cfg.PreemptsPods(env.in),
 		AdminRenewed:      writeKubeconfig,
 		Metrics:           env.metrics,
 		Log:               env.logger(componentAPI),

@@ -6,13 +6,14 @@ import (
 	"slices"
 	"sync"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -41,38 +42,46 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
-	checks := &preflight.Checker{
-		Cluster:     cluster,
-		Data:        &datacheck.Checker{Cluster: cluster, ImageVolumes: s.kubelet.ImageVolumes},
-		DryRun:      s.objects.DryRun,
-		PodSecurity: s.env.cfg.Security.PodSecurity,
-		Preemption:  s.env.preemptsPods(),
-		DryRunPod:   api.DryRunPod,
-		OneWriter:   func() bool { return s.writers.Enforces() }, // s.writers is created later
-		Shortage:    api.Shortage,
-		LocalImage:  s.kubelet.LocalImage,
-		HiddenData:  s.hiddenData,
-	}
+	checks := preflight.New(preflight.Config{
+		Instance:  s.env.in,
+		Settings:  s.env.cfg,
+		Cluster:   cluster,
+		DryRun:    s.objects.DryRun,
+		DryRunPod: api.DryRunPod,
+		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
+	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
 	return apps.New(apps.Config{
-		Cluster:         cluster,
-		Checks:          checks,
-		Applier:         s.objects,
-		Charts:          s.charts,
-		Pins:            s.pins,
-		Metadata:        client,
-		Parser:          parser,
-		ReservePorts:    s.ports.Reserve,
-		Rescan:          s.dir.Rescan,
-		StateDir:        s.env.in.Path("state"),
-		AppliedFile:     s.env.in.AppliedState(),
-		RestartOnChange: s.env.restartsOnChange(),
-		Automatic:       s.env.rollsBackAutomatically(),
-		Log:             s.env.logger("applications"),
+		Cluster:      cluster,
+		Checks:       checks,
+		Applier:      s.objects,
+		Charts:       s.charts,
+		Pins:         s.pins,
+		Metadata:     client,
+		Parser:       parser,
+		ReservePorts: s.ports.Reserve,
+		Rescan:       s.dir.Rescan,
+		StateDir:     s.env.in.Path("state"),
+		AppliedFile:  s.env.in.AppliedState(),
+		Automatic:    s.env.rollsBackAutomatically(),
+		Log:          s.env.logger("applications"),
 		Report: func(held []manifest.Problem, rollouts []health.Problem) {
 			s.setProblems("edits", held)
 			s.setRolloutProblems("rollouts", rollouts)
 		},
 	}), nil
+}
+
+// checkingAgent implements [preflight.Agent].
+type checkingAgent struct {
+	*kubelet.Kubelet
+	sources *sources
+	api     *apiServer
+}
+
+func (a checkingAgent) Shortage() *health.Problem { return a.api.Shortage() }
+
+func (a checkingAgent) HiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
+	return a.sources.hiddenData(ctx, pod)
 }
 
 // onImagesImported repeats the pulls for which pods and edits wait. Only an update makes a revision of a moved

@@ -13,11 +13,6 @@ import (
 // the pods that it already runs. The "strict" defaults apply to instances that 0.3.0 or later created, and
 // the "cautious" defaults to those of 0.4.0 or later. A setting always takes precedence over its default.
 
-// preemptsPods reports whether the scheduler evicts pods for a pod of a higher priority.
-func (e *environment) preemptsPods() bool {
-	return ptr.Deref(e.cfg.Preemption, e.in.HasStrictDefaults())
-}
-
 // hasControlPlaneLabel reports whether the Node has the role control-plane. An upgraded node does not
 // get the label, because its pods that avoid that role would become unschedulable.
 func (e *environment) hasControlPlaneLabel() bool { return e.in.HasStrictDefaults() }
@@ -33,31 +28,10 @@ func (e *environment) pinsImages() bool {
 	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.ApplicationDefaults)
 }
 
-// restartsOnChange reports whether the edit of a ConfigMap or Secret replaces the pods that use it. The owner of
-// an upgraded node may rely on choosing the time of that restart.
-func (e *environment) restartsOnChange() bool {
-	return ptr.Deref(e.cfg.RestartOnChange, e.in.Defaults >= instance.RestartDefaults)
-}
-
-// allowsOneWriter reports whether a server waits while another runs the same program on its data. It returns nil
-// for an upgraded node without the setting, where that depends on the workloads.
-func (e *environment) allowsOneWriter() *bool {
-	if e.cfg.OneWriter == nil && e.in.Defaults >= instance.WriterDefaults {
-		return new(true)
-	}
-	return e.cfg.OneWriter
-}
-
 // storesExtendedPodFields reports whether the API stores the fields of a pod that releases before 0.8.0 dropped. On an
 // upgraded node, that would replace the pods whose manifests have them.
 func (e *environment) storesExtendedPodFields() bool {
 	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.PodFieldDefaults)
-}
-
-// rejectsEmptySubPathVariables reports whether a container waits if a variable in its subPathExpr is empty. On an
-// upgraded node, its data may be in the parent directory that it got instead.
-func (e *environment) rejectsEmptySubPathVariables() bool {
-	return ptr.Deref(e.cfg.StrictSubPathExpr, e.in.Defaults >= instance.UpstreamDefaults)
 }
 
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:

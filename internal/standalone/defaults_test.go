@@ -48,7 +48,7 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 	} {
 		e := &environment{cfg: test.cfg, in: &instance.Instance{Defaults: test.generation}}
 		got := decisions{
-			preempts:      e.preemptsPods(),
+			preempts:      e.cfg.PreemptsPods(e.in),
 			label:         e.hasControlPlaneLabel(),
 			rollsBack:     e.rollsBackAutomatically(),
 			followsLimits: e.containerLimits() != nil,
@@ -110,7 +110,7 @@ func TestStrictSubPathExpr(t *testing.T) {
 		"an upgraded node opts in": {instance.PodFieldDefaults, new(true), true},
 	} {
 		e := &environment{cfg: nodeconfig.Config{StrictSubPathExpr: test.setting}, in: &instance.Instance{Defaults: test.generation}}
-		if got := e.rejectsEmptySubPathVariables(); got != test.want {
+		if got := e.cfg.RejectsEmptySubPathVariables(e.in); got != test.want {
 			t.Errorf("%s: got %t, want %t", name, got, test.want)
 		}
 	}

@@ -158,7 +158,7 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 	cfg.LocalImageFallback = true
 	cfg.ImagePins = env.pinsImages()
 	cfg.CoverDeclaredVolumes = true
-	cfg.LenientSubPathExpr = !env.rejectsEmptySubPathVariables()
+	cfg.LenientSubPathExpr = !env.cfg.RejectsEmptySubPathVariables(env.in)
 	if env.hasControlPlaneLabel() {
 		cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
 	}

@@ -25,8 +25,8 @@ func (s *sources) connectWriters(api *apiServer) error {
 		Client:       client,
 		Declarations: s.apps.Declarations,
 		WillPrune:    s.objects.WillPrune,
-		Enforced:     s.env.allowsOneWriter(),
-		StateFile:    s.env.in.Path("state", "writers.json"),
+		Enforced:     s.env.cfg.EnforcesOneWriter(s.env.in),
+		StateFile:    s.env.in.WritersState(),
 		Log:          s.env.logger("writers"),
 	}
 	if s.charts != nil {

@@ -112,7 +112,7 @@ func TestNextStart(t *testing.T) {
 		prefix+"host: the hostPath "+hostDir,
 		prefix+"image: the image "+image+" is no longer on the node",
 		prefix+"key: ConfigMap settings has no key greeting",
-		prefix+"label: the node no longer admits the pod",
+		prefix+"label: the node does not admit the pod",
 		prefix+"secret: Secret fixed does not exist",
 		prefix+"volume: ConfigMap files does not exist",
 	)

@@ -35,7 +35,7 @@ import (
 // A Checker checks edits. It is safe for concurrent use.
 type Checker struct {
 	Cluster *rollout.Cluster
-	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it. It may be nil in a preview.
+	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it.
 	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 
 	dirReads fscall.Tracker
@@ -303,9 +303,6 @@ func (e change) mayCopy(l loss) bool {
 
 // declaredVolumes returns the clean VOLUME paths of the image that a container will run.
 func (c *Checker) declaredVolumes(ctx context.Context, e change, of container) ([]string, error) {
-	if c.ImageVolumes == nil {
-		return nil, nil
-	}
 	names := []string{of.image}
 	for _, image := range rollout.ImagesOf(of.doc) {
 		if image.Container.Name == of.id.name {

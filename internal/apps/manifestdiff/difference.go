@@ -22,6 +22,8 @@ type Difference struct {
 	Warnings []health.Problem      `json:"warnings,omitempty"`
 	Ignored  []control.IgnoredFile `json:"ignored"`
 
+	// Unchecked names what a running node checks when it applies an edit, and the comparison has not checked.
+	Unchecked []string `json:"unchecked,omitempty"`
 	// Applications are those that the node would have.
 	Applications []control.Group `json:"applications"`
 }

@@ -30,12 +30,9 @@ import (
 func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) (rejection string, err error) {
 	pod, controller := newPod(next.doc)
 	r.detachAdded(pod)
-	var admitted *v1.Pod
-	var refusal error
-	if r.DryRunPod != nil {
-		if admitted, refusal = r.DryRunPod(ctx, controller, pod); ctx.Err() != nil {
-			return "", ctx.Err()
-		}
+	admitted, refusal := r.DryRunPod(ctx, controller, pod)
+	if ctx.Err() != nil {
+		return "", ctx.Err()
 	}
 
 	changesRules := r.changes(rollout.IsAdmissionRule)
@@ -155,7 +152,8 @@ func (r *run) podSecurityLabels(namespace string, isMissing bool) (labels map[st
 
 // violation returns why Pod Security would reject a pod in a namespace with the given labels, or "".
 func (c *Checker) violation(pod *v1.Pod, labels map[string]string) (string, error) {
-	if c.PodSecurity != "" && pod.Namespace == metav1.NamespaceSystem {
+	nodeLevel := c.Settings.Security.PodSecurity
+	if nodeLevel != "" && pod.Namespace == metav1.NamespaceSystem {
 		return "", nil
 	}
 	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
@@ -163,7 +161,7 @@ func (c *Checker) violation(pod *v1.Pod, labels map[string]string) (string, erro
 		return "", fmt.Errorf("load the Pod Security checks: %w", err)
 	}
 
-	level := podsecurity.LevelVersion{Level: cmp.Or(podsecurity.Level(c.PodSecurity), podsecurity.LevelPrivileged), Version: podsecurity.LatestVersion()}
+	level := podsecurity.LevelVersion{Level: cmp.Or(podsecurity.Level(nodeLevel), podsecurity.LevelPrivileged), Version: podsecurity.LatestVersion()}
 	levels, _ := podsecurity.PolicyToEvaluate(labels, podsecurity.Policy{Enforce: level}) // the namespace's dry run reports invalid labels
 	result := policy.AggregateCheckResults(evaluator.EvaluatePod(levels.Enforce, &pod.ObjectMeta, &pod.Spec))
 	if result.Allowed {

@@ -30,7 +30,7 @@ func (r *run) checkFit(ctx context.Context, all []*replacement) error {
 	objects.Node = &r.snapshot.Nodes()[0]
 	objects.Pods = r.snapshot.Pods()
 
-	misfits := placeAll(binder.NewPreview(objects, r.Preemption), all)
+	misfits := placeAll(binder.NewPreview(objects, r.Settings.PreemptsPods(r.Instance)), all)
 	for _, next := range all {
 		const message = "its pod would be stopped, and the new pod would not fit the node: "
 		if misfit := misfits[next]; misfit != nil {

@@ -14,12 +14,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/fake"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/apptest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -30,19 +32,39 @@ const mount, claim, usesGreeting = apptest.Mount, apptest.Claim, apptest.UsesGre
 
 // A testNode is a node with two CPUs. Its fields may be changed until check reads them.
 type testNode struct {
-	Checker
+	*Checker
+	agent   testAgent
 	node    *v1.Node
 	pods    []*v1.Pod
 	objects []runtime.Object
+}
+
+// A testAgent has the facts that a test sets.
+type testAgent struct {
+	NoAgent
+	shortage, hiddenData *health.Problem
+	image                *runtimeapi.Image
+}
+
+func (a *testAgent) Shortage() *health.Problem { return a.shortage }
+
+func (a *testAgent) HiddenData(context.Context, *v1.Pod) *health.Problem { return a.hiddenData }
+
+func (a *testAgent) LocalImage(context.Context, string) (*runtimeapi.Image, error) {
+	return a.image, nil
 }
 
 // servingNode returns a node on which each workload among docs has a ready pod.
 func servingNode(docs ...manifest.Document) *testNode {
 	n := &testNode{node: &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
 	n.node.Status.Allocatable = v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
-	n.Cluster = &rollout.Cluster{}
-	n.Data = &datacheck.Checker{Cluster: n.Cluster}
-	n.DryRun = func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil }
+	n.Checker = New(Config{
+		Instance:  &instance.Instance{Root: "/nonexistent", Defaults: instance.UpstreamDefaults},
+		Cluster:   withHolders(nil),
+		DryRun:    func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
+		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
+		OneWriter: func() bool { return true },
+	}, &n.agent)
 	n.serve(docs...)
 	return n
 }

@@ -26,12 +26,12 @@ func (c *Checker) CheckStop(ctx context.Context, objects []manifest.Document) er
 // checkHiddenData holds an edit that terminates a container whose data is in a VOLUME of its image, and not
 // in the volume that the VOLUME hides. A restart is exempt, because it is the last step of the remedy.
 func (r *run) checkHiddenData(ctx context.Context) error {
-	if r.HiddenData == nil || r.Restart {
+	if r.Restart {
 		return nil
 	}
 	for _, d := range r.losingPods() {
 		for _, pod := range r.snapshot.PodsOf(d.Key) {
-			if p := r.HiddenData(ctx, pod); p != nil {
+			if p := r.agent.HiddenData(ctx, pod); p != nil {
 				r.hold(d, "", fmt.Sprintf("terminating pod %s would erase %s: the image declares that path as a VOLUME, so its files are not in the mounted volume", pod.Name, p.Field), p.Hint)
 			}
 		}

@@ -1,11 +1,8 @@
 package preflight
 
 import (
-	"context"
 	"strings"
 	"testing"
-
-	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -13,7 +10,7 @@ import (
 func TestHiddenDataHoldsAnEdit(t *testing.T) {
 	before := web("web:1", "", "")
 	n := servingNode(parse(t, before)...)
-	n.HiddenData = func(context.Context, *v1.Pod) *health.Problem { return &health.Problem{} }
+	n.agent.hiddenData = &health.Problem{}
 	for name, tc := range map[string]struct {
 		after string
 		want  int

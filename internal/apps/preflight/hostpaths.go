@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -13,35 +15,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 )
 
-// checkHostPaths holds an edit that stops a serving pod, if the new pod requires a hostPath that does not exist.
-// A preview warns of such a path in all other workloads.
-func (r *run) checkHostPaths(ctx context.Context) error {
-	var docs []manifest.Document
-	for _, next := range r.interrupted {
-		docs = append(docs, next.doc)
+// warnOfHostPaths warns a preview of the missing hostPaths for which checkObstacles does not hold the edit.
+func (r *run) warnOfHostPaths(ctx context.Context) error {
+	if !r.Preview {
+		return nil
 	}
-	if r.Preview {
-		docs = append(docs, rollout.Edit{Before: docs, After: r.After}.Added()...)
-	}
-
-	const remedy = "correct the path, or create or mount it first"
-	for n, d := range docs {
-		pod, prefix := d.Pod()
+	for _, d := range r.After {
+		pod, _ := d.Pod()
 		if pod == nil {
 			continue
 		}
-		for i, v := range podvolumes.Used(pod) {
-			field := fmt.Sprintf("%sspec.volumes[%d].hostPath.path", prefix, i)
+		isInterrupted := slices.ContainsFunc(r.interrupted, func(next *replacement) bool { return next.doc.Key == d.Key })
+		for _, v := range podvolumes.Used(pod) {
 			switch host := v.HostPath; {
-			case host == nil, !poddata.MustExist(host), hostpaths.IsStandard(host.Path), !r.Data.IsMissing(ctx, host.Path):
-			case n < len(r.interrupted) && !r.mayCreate(poddata.HostPath(host.Path), d.Key):
-				r.hold(d, field, wouldNotStart+host.Path+" does not exist", remedy)
-			case r.Preview:
-				r.found.Warnings = append(r.found.Warnings, d.Warning(health.MountFailed, field, host.Path+" does not exist, so a new pod would not start", remedy))
+			case host == nil, !poddata.MustExist(host), !r.isMissing(ctx, host.Path):
+			case !isInterrupted || r.mayCreate(poddata.HostPath(host.Path), d.Key):
+				r.found.Warnings = append(r.found.Warnings, d.Warning(health.MountFailed, hostPathField(d, v.Name),
+					host.Path+" does not exist, so a new pod would not start", "correct the path, or create or mount it first"))
 			}
 		}
 	}
 	return nil
+}
+
+// isMissing reports whether a hostPath is known not to exist. The node creates its standard paths when a pod needs them.
+func (r *run) isMissing(ctx context.Context, path string) bool {
+	return !hostpaths.IsStandard(path) && r.Data.IsMissing(ctx, path)
+}
+
+// hostPathField returns the field of a workload that has the path of a hostPath volume, or "" if it has no such volume.
+func hostPathField(d manifest.Document, volume string) string {
+	pod, prefix := d.Pod()
+	i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == volume })
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf("%sspec.volumes[%d].hostPath.path", prefix, i)
 }
 
 // mayCreate reports whether a path may exist by the time that a workload needs it: the copy that releases the edit

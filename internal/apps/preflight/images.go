@@ -26,7 +26,7 @@ func (r *run) checkImages(ctx context.Context) error {
 
 // checkUsers holds an edit that stops a serving pod, if runAsNonRoot forbids the user of a new container.
 func (r *run) checkUsers(ctx context.Context) error {
-	if r.LocalImage == nil || r.Pull != nil {
+	if r.Pull != nil {
 		return nil // until the pull, a tag may name another image
 	}
 	for _, next := range r.interrupted {
@@ -41,7 +41,7 @@ func (r *run) checkUsers(ctx context.Context) error {
 				continue // it could start even if the image ran as root
 			}
 			for _, name := range r.History.NamesOf(image) {
-				local, err := r.LocalImage(ctx, name)
+				local, err := r.agent.LocalImage(ctx, name)
 				if err != nil {
 					return fmt.Errorf("inspect the image %s: %w", name, err)
 				}

@@ -36,10 +36,9 @@ func TestCheckUsers(t *testing.T) {
 				return pod, nil
 			}
 			// The tag names a root image until it is pulled.
-			local := root
-			n.LocalImage = func(context.Context, string) (*runtimeapi.Image, error) { return local, nil }
+			n.agent.image = root
 			r.Pull = func(context.Context, Findings) error {
-				local = tc.image
+				n.agent.image = tc.image
 				return nil
 			}
 			n.wantHold(t, r, tc.want)

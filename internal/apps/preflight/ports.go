@@ -54,7 +54,7 @@ func (r *run) checkPorts(ctx context.Context) error {
 
 // conflictsOf returns the conflicts of some of the edit's requests with holders outside the application.
 func (r *run) conflictsOf(ctx context.Context, requests []hostport.Request) ([]hostport.Conflict, error) {
-	if len(requests) == 0 || r.Cluster.PortConflicts == nil {
+	if len(requests) == 0 {
 		return nil, nil
 	}
 	conflicts, err := r.Cluster.PortConflicts(ctx, requests)

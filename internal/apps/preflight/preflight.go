@@ -1,5 +1,5 @@
 // Package preflight decides whether a change of an application may be applied now. [Checker.Check] runs the one list
-// of checks, in [checks], for every caller: an edit, also at a start, a rollback, a restart, an update and a preview.
+// of checks, in [stages], for every caller: an edit, also at a start, a rollback, a restart, an update and a preview.
 //
 // A check holds a change only on facts. It reads the node and changes nothing, except that the caller's function
 // pulls the images. The package starts no goroutine.
@@ -9,67 +9,53 @@ import (
 	"context"
 	"slices"
 
-	v1 "k8s.io/api/core/v1"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A Checker checks changes against one node. It is safe for concurrent use.
-type Checker struct {
-	Cluster *rollout.Cluster
-	Data    *datacheck.Checker
-	// DryRun is [applier.Applier.DryRun].
-	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
-	// PodSecurity is the level of namespaces that have no label for it, or "". Preemption is the node's setting.
-	PodSecurity string
-	Preemption  bool
-
-	// The functions below may be nil, which turns their checks off.
-
-	// DryRunPod returns a pod as the API would admit it from a controller's service account.
-	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
-	// OneWriter reports whether a workload waits while another runs the same program on its data.
-	OneWriter func() bool
-	// Shortage returns why the store accepts no new objects, or nil.
-	Shortage func() *health.Problem
-	// LocalImage returns the image that a name or ID refers to, or nil.
-	LocalImage func(ctx context.Context, ref string) (*runtimeapi.Image, error)
-	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil.
-	HiddenData func(ctx context.Context, pod *v1.Pod) *health.Problem
-}
-
-// A Request is an edit, with what the caller knows besides. Only the edit is required.
+// A Request is an edit, with what the caller knows of its circumstances. Only the edit is required.
+//
+// Suppose that one commit raises the memory request of the application db, and also that of web. Each application
+// gets a Request of its own. If web is checked first and applied, the Request of db lists web's Deployment in
+// Admitted, so that both do not count on the same free memory.
 type Request struct {
 	rollout.Edit
+	// History is what the application's record says about its data.
 	History datacheck.History
-	// Sources are the documents of the new version, in which a chart is its HelmChart.
+	// Sources are the documents of the new version as the owner wrote them. They have a HelmChart where Edit.After has
+	// the objects that the chart renders.
 	Sources []manifest.Document
-	// First is set for an application's first revision, Inherited for an edit that was pending at an upgrade from
-	// 0.6.0 or earlier, and Preview if the caller wants [Findings.Warnings].
-	First, Inherited, Preview bool
-	// Works is set if the applied revision is taken to work, even if its pods are being replaced or are stopped.
+
+	// First is set if the application has no applied revision yet, and so neither pods nor data to protect.
+	First bool
+	// Inherited is set if the edit was already waiting when the node was upgraded from 0.6.0 or earlier.
+	Inherited bool
+	// Preview is set by "holdfast diff", which also wants [Findings.Warnings].
+	Preview bool
+	// Works is set if the applied revision is good, or is on trial after a good revision. Its workloads then count as
+	// serving even without a ready pod. Otherwise a reboot or a stop would release an edit that cannot start.
 	Works bool
 
-	// Declared are the workloads of all applications before the edit.
+	// Declared are the long-running workloads in the active revisions of all applications, including stopped ones.
 	Declared *writers.Declarations
-	// Admitted are the [Growing] workloads of the edits that other applications are rolling out, and the stopped ones
-	// that keep their place.
+	// Admitted are workloads of other applications that will take capacity which is still free: those that are rolling
+	// out with larger requests (see [Growing]), and those that are stopped but keep their CPU and memory.
 	Admitted []manifest.Document
-	// Whole is set in a preview: the edits of all applications together.
+	// Whole is set in a preview. It has the edits of all applications, because the capacity that one edit frees
+	// releases another.
 	Whole rollout.Edit
-	// PortWaits are the changes of other applications that wait only for ports.
+	// PortWaits are the changes of other applications that wait only for ports. With them, the check finds two
+	// applications that swap their ports, each of which would otherwise wait for the other.
 	PortWaits []PortWait
 
 	// Pull makes [Findings.Images] available, and gets the findings so far. Its error ends the checks. It is nil if
 	// the images have been pulled, or must not be.
 	Pull func(context.Context, Findings) error
-	// LossReported is set if an earlier attempt has found that a program would start without its data.
+	// LossReported is set if the previous attempt at this edit found that a program would start without its data. The
+	// first attempt reports that without waiting for a pull; later attempts pull while the owner prepares the copy.
 	LossReported bool
 }
 
@@ -145,32 +131,43 @@ type check struct {
 	run func(*run, context.Context) error
 	// first is set if the check also concerns a first revision, which has no pods and no data to protect.
 	first bool
-	// last is set if the check is skipped once the edit is held.
+	// last is set if the check is skipped once an earlier stage has held the edit.
 	last bool
 }
 
-// checks returns all checks, in the order in which they run.
-func checks() []check {
-	return []check{
-		{run: (*run).checkData},
-		{run: (*run).checkObjects},
-		{run: (*run).checkNode},
-		{run: (*run).checkReferences},
-		{run: (*run).checkReplacements},
-		{run: (*run).checkHiddenData},
-		{run: (*run).checkDataWaits},
-		{run: (*run).checkHostPaths, first: true},
-		{run: (*run).checkImages},
-		{run: (*run).checkUsers},
-		{run: (*run).checkInherited, first: true, last: true},
-		// Other changes may go ahead on the strength of Findings.PortWait, so no check may follow.
-		{run: (*run).checkPorts, first: true, last: true},
+// stages returns all checks. A check may use the findings of earlier stages, but not those of its own stage, so the
+// order within a stage does not matter. TestOrderOfChecks shows both.
+func stages() [][]check {
+	return [][]check{
+		{
+			{run: (*run).checkData},
+			{run: (*run).checkObjects},
+			{run: (*run).checkNode},
+			{run: (*run).checkReferences},
+			{run: (*run).checkHiddenData},
+		},
+		// This stage finds run.interrupted.
+		{{run: (*run).checkReplacements}},
+		{
+			{run: (*run).checkDataWaits},
+			{run: (*run).checkObstacles},
+			{run: (*run).warnOfHostPaths, first: true},
+		},
+		// A pull may take hours, so it follows all checks that need no image.
+		{{run: (*run).checkImages}},
+		{
+			{run: (*run).checkUsers},
+			{run: (*run).checkInherited, first: true, last: true},
+		},
+		// Other changes may go ahead on the strength of Findings.PortWait, so no stage may follow.
+		{{run: (*run).checkPorts, first: true, last: true}},
 	}
 }
 
 // Check runs the checks. After an error, the findings are those of the checks before it.
 func (c *Checker) Check(ctx context.Context, request Request) (_ Findings, err error) {
 	r := &run{Checker: c, Request: request}
+	r.RestartOnChange = c.RestartsOnChange()
 	r.found.Data = datacheck.Result{LeftBehind: r.History.LeftBehind, Awaited: r.History.Awaited}
 	if rollout.SkipsPreflight(r.Sources) {
 		// Nothing holds such an edit, not even an error, but it may leave data behind.
@@ -194,12 +191,15 @@ func (c *Checker) Check(ctx context.Context, request Request) (_ Findings, err e
 		r.After = r.Before
 	}
 
-	for _, k := range checks() {
-		if (r.First && !k.first) || (k.last && r.found.isHeld()) {
-			continue
-		}
-		if err := k.run(r, ctx); err != nil {
-			return r.found, err
+	for _, stage := range c.stages {
+		isHeld := r.found.isHeld()
+		for _, k := range stage {
+			if (r.First && !k.first) || (k.last && isHeld) {
+				continue
+			}
+			if err := k.run(r, ctx); err != nil {
+				return r.found, err
+			}
 		}
 	}
 	return r.found, nil

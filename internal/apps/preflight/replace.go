@@ -17,7 +17,7 @@ import (
 )
 
 // An edit that stops a serving pod first is held if the node knows that the new pod would not be admitted
-// (admission.go), would not fit (fit.go), or could not start (hostpaths.go, images.go, datawait.go). A rollout that
+// (admission.go), would not fit (fit.go), or could not start (obstacles.go, images.go, datawait.go). A rollout that
 // keeps the old pod until the new one is ready needs no hold.
 
 const wouldNotStart = "its pod would be stopped, and the new pod could not start: "

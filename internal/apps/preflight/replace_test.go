@@ -116,7 +116,7 @@ func TestCheckReplacements(t *testing.T) {
 		"a static volume":  {before: docs{db}, after: append(withClaim(`storageClassName: ""`), volume)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := rollout.Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...), Restart: tc.restart, RestartOnChange: true}
+			e := rollout.Edit{Before: parse(t, tc.before...), After: parse(t, tc.after...), Others: parse(t, tc.others...), Restart: tc.restart}
 			n := servingNode(slices.Concat(e.Before, e.Others)...)
 			if tc.prepare != nil {
 				tc.prepare(n)
@@ -138,7 +138,7 @@ func TestCheckReplacements(t *testing.T) {
 				corev1.SetDefaults_Pod(pod)
 				return pod, tc.refusal
 			}
-			n.Preemption = tc.preemption
+			n.Settings.Preemption = &tc.preemption
 			n.wantHold(t, Request{Edit: e}, tc.want)
 		})
 	}
@@ -173,7 +173,8 @@ func TestStopsFirst(t *testing.T) {
 
 // TestExamplesRunHardened checks the workloads of the examples against the Pod Security level of the hardened profile.
 func TestExamplesRunHardened(t *testing.T) {
-	c := &Checker{PodSecurity: "restricted"}
+	c := servingNode()
+	c.Settings.Security.PodSecurity = "restricted"
 	checked := 0
 	for _, pattern := range []string{"*.yaml", "*/*.yaml"} {
 		paths, err := filepath.Glob("../../../examples/" + pattern)

@@ -45,10 +45,8 @@ func (r *run) lacksRoom(d manifest.Document) (cause, remedy string) {
 	if !r.snapshot.WouldRun(d) || (exists && rollout.CountReady(current) == 0) {
 		return "", ""
 	}
-	if r.Shortage != nil {
-		if shortage := r.Shortage(); shortage != nil {
-			return "the store accepts no new objects", shortage.Hint
-		}
+	if shortage := r.agent.Shortage(); shortage != nil {
+		return "the store accepts no new objects", shortage.Hint
 	}
 
 	pod, _ := d.Pod()

@@ -21,7 +21,7 @@ func TestCheckNode(t *testing.T) {
 	down := func(n *testNode) { n.pods[0].Status.Conditions = nil }
 	unplaced := func(n *testNode) { n.pods[0].Spec.NodeName = "" }
 	pressed := func(n *testNode) { n.node.Spec.Taints = []v1.Taint{{Key: v1.TaintNodeDiskPressure}} }
-	fullStore := func(n *testNode) { n.Shortage = func() *health.Problem { return &health.Problem{} } }
+	fullStore := func(n *testNode) { n.agent.shortage = &health.Problem{} }
 	full := func(n *testNode) { n.node.Status.Allocatable[v1.ResourcePods] = resource.MustParse("1") }
 	neighbor := func(nodeName string) step {
 		return func(n *testNode) {

@@ -67,6 +67,9 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 	for _, i := range d.Ignored {
 		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
+	if len(d.Unchecked) > 0 && unchanged < len(d.Changes) {
+		fmt.Fprintf(w, "Checked only when the node applies the edit: %s.\n", strings.Join(d.Unchecked, "; "))
+	}
 	switch d.Replaces {
 	case "":
 	case manifestdiff.WholeDirectory:

@@ -203,6 +203,9 @@ func (in *Instance) ManifestState() string { return in.Path("state", "manifests.
 // AppliedState is the file that persists the documents that the API server accepted.
 func (in *Instance) AppliedState() string { return in.Path("state", "applied.json") }
 
+// WritersState is the file that records which workload writes which data.
+func (in *Instance) WritersState() string { return in.Path("state", "writers.json") }
+
 // HostPortsState is the file that records which Service or workload holds each port of the host.
 func (in *Instance) HostPortsState() string { return in.Path("state", "host-ports.json") }
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
@@ -86,8 +86,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
-	restartOnChange := ptr.Deref(complete.RestartOnChange, in.Defaults >= instance.RestartDefaults)
-	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: restartOnChange})
+	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: settings.RestartsOnChange(in)})
 	if err := noteAdopted(ctx, in, changes, applied, report.Ready); err != nil {
 		return manifestdiff.Difference{}, err
 	}
@@ -98,7 +97,9 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	noteFailedReleases(changes, report.Problems)
 	problems := slices.Concat(p.rejected, set.Problems)
 	var warnings []health.Problem
+	var unchecked []string
 	if report.Ready {
+		unchecked = apps.Unpredicted()
 		predictions, err := predict(ctx, in, settings, applied, set.Documents, others)
 		if err != nil {
 			return manifestdiff.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
@@ -122,6 +123,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 		Warnings: appstatus.ExplainStoppedHolders(warnings, report.Applications),
 		Ignored:  ignoredFiles(set.Ignored),
 
+		Unchecked:    unchecked,
 		Applications: applications,
 	}, nil
 }

@@ -9,15 +9,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -36,22 +35,25 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 	if err != nil {
 		return nil, err
 	}
-	objects, err := applier.New(applier.Config{API: api, Log: slog.New(slog.DiscardHandler)})
+	log := slog.New(slog.DiscardHandler)
+	objects, err := applier.New(applier.Config{API: api, Log: log})
 	if err != nil {
 		return nil, err
 	}
-	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: slog.New(slog.DiscardHandler)})
-	cluster := &rollout.Cluster{Client: client, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()}
-	checks := &preflight.Checker{
-		Cluster: cluster,
-		Data:    &datacheck.Checker{Cluster: cluster},
-		DryRun:  objects.DryRun,
+	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: log})
+	arbiter, err := writers.New(writers.Config{Enforced: settings.EnforcesOneWriter(in), StateFile: in.WritersState(), Log: log})
+	if err != nil {
+		return nil, err
+	}
+	checks := preflight.Config{
+		Instance: in,
+		Settings: settings,
+		Cluster:  &rollout.Cluster{Client: client, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()},
+		DryRun:   objects.DryRun,
 		DryRunPod: func(ctx context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
 			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		},
-		PodSecurity: settings.Security.PodSecurity,
-		Preemption:  ptr.Deref(settings.Preemption, in.HasStrictDefaults()),
-		OneWriter:   func() bool { return ptr.Deref(settings.OneWriter, in.Defaults >= instance.WriterDefaults) },
+		OneWriter: arbiter.Enforces,
 	}
 	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
 	if err != nil {

@@ -17,24 +17,24 @@ import (
 // rejections runs admission for the pods again, oldest first as after a reboot, and returns the pods that
 // fail. A running pod is exempt from admission, so a change of the node's labels, taints, reservations or
 // settings does not affect it until its next start.
-func (n Node) rejections(pods []*v1.Pod) map[types.UID][]obstacle {
-	const remedy = "undo the change to the node's labels, taints or settings, or adapt the pod to it"
+func (n Node) rejections(pods []*v1.Pod) map[types.UID][]Obstacle {
+	const remedy = "adapt the pod to the node's labels, taints and settings, or change those"
 	pods = slices.Clone(pods)
 	slices.SortStableFunc(pods, func(a, b *v1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 	node := withUnlimitedDevices(n.Admission, pods)
 
-	rejected := map[types.UID][]obstacle{}
+	rejected := map[types.UID][]Obstacle{}
 	var admitted []*v1.Pod
 	for _, pod := range pods {
 		preemption, rejection := podadmit.AdmitOrPreempt(node, pod, admitted)
 		if rejection != nil && preemption == nil {
-			rejected[pod.UID] = []obstacle{{"the node no longer admits the pod (" + rejection.Message + ")", remedy}}
+			rejected[pod.UID] = []Obstacle{{Cause: "the node does not admit the pod (" + rejection.Message + ")", Remedy: remedy}}
 			continue
 		}
 		if preemption != nil {
 			cause := "the node no longer has enough " + string(preemption.Resource) + " for the pod beside its critical pods"
 			for _, victim := range preemption.Victims {
-				rejected[victim.UID] = []obstacle{{cause, remedy}}
+				rejected[victim.UID] = []Obstacle{{Cause: cause, Remedy: remedy}}
 			}
 			admitted = slices.DeleteFunc(admitted, func(other *v1.Pod) bool { return rejected[other.UID] != nil })
 		}

@@ -12,21 +12,22 @@ import (
 )
 
 // missingFiles checks the files of the host that a pod requires.
-func (n Node) missingFiles(pod *v1.Pod) []obstacle {
-	var obstacles []obstacle
+func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
+	var obstacles []Obstacle
 	for _, v := range podvolumes.Used(pod) {
 		if v.HostPath != nil && poddata.MustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
-			obstacles = append(obstacles, obstacle{
-				"the hostPath " + v.HostPath.Path + " of volume " + v.Name + " does not exist",
-				"restore the path, or correct the volume; after you plug a device in again, restart the pod",
+			obstacles = append(obstacles, Obstacle{
+				Cause:          "for volume " + v.Name + ", the hostPath " + v.HostPath.Path + " does not exist",
+				Remedy:         "correct the path, or create or mount it; after you plug a device in again, restart the pod",
+				HostPathVolume: v.Name,
 			})
 		}
 	}
 	for _, profile := range seccompProfiles(pod) {
 		if n.ProfileMissing(profile) {
-			obstacles = append(obstacles, obstacle{
-				"the seccomp profile " + profile + " does not exist",
-				"restore the file in the kubelet's seccomp directory, or correct the pod's localhostProfile",
+			obstacles = append(obstacles, Obstacle{
+				Cause:  "the seccomp profile " + profile + " does not exist",
+				Remedy: "put the file into the kubelet's seccomp directory, or correct the pod's localhostProfile",
 			})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // missingImages checks that a pod could start without a registry, which may be unreachable at a boot
 // or may no longer have the image.
-func (n Node) missingImages(pod *v1.Pod) []obstacle {
+func (n Node) missingImages(pod *v1.Pod) []Obstacle {
 	// An image volume is checked like a container that has only an image and a pull policy.
 	containers := criconfig.Containers(pod)
 	for _, v := range podvolumes.Used(pod) {
@@ -23,7 +23,7 @@ func (n Node) missingImages(pod *v1.Pod) []obstacle {
 			containers = append(containers, &v1.Container{Image: v.Image.Reference, ImagePullPolicy: v.Image.PullPolicy})
 		}
 	}
-	var obstacles []obstacle
+	var obstacles []Obstacle
 	for _, c := range containers {
 		o, found := n.missingImage(pod, c)
 		if found && !slices.Contains(obstacles, o) {
@@ -34,32 +34,32 @@ func (n Node) missingImages(pod *v1.Pod) []obstacle {
 }
 
 // missingImage returns the obstacle, if any, that keeps one container from getting its image.
-func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ obstacle, found bool) {
+func (n Node) missingImage(pod *v1.Pod, c *v1.Container) (_ Obstacle, found bool) {
 	ref, err := criconfig.Image(c.Image)
 	if err != nil {
-		return obstacle{}, false // the pod's status shows an invalid name
+		return Obstacle{}, false // the pod's status shows an invalid name
 	}
 	policy := criconfig.PullPolicy(c)
 	if policy == v1.PullAlways && n.hasImageOfLastRun(pod, c) {
-		return obstacle{}, false // the container falls back on that image if the pull fails
+		return Obstacle{}, false // the container falls back on that image if the pull fails
 	}
 
 	image, err := n.nextImage(ref, imagepin.Of(pod)[c.Image])
 	switch {
 	case err != nil:
-		return obstacle{}, false // an image whose state cannot be read is assumed to be present
+		return Obstacle{}, false // an image whose state cannot be read is assumed to be present
 	case image != nil:
 		secret, lost := n.lostPullSecret(pod)
 		if !lost || !n.NeedsPullSecret(c.Image, image) {
-			return obstacle{}, false
+			return Obstacle{}, false
 		}
-		return obstacle{"Secret " + secret + ", which grants access to the image " + c.Image + ", does not exist", "create it again"}, true
+		return Obstacle{Cause: "Secret " + secret + ", which grants access to the image " + c.Image + ", does not exist", Remedy: "create it again"}, true
 	case policy == v1.PullNever || criconfig.IsLocal(ref):
-		return obstacle{"the image " + c.Image + " is no longer on the node", `load it again with "holdfast image load FILE"`}, true
+		return Obstacle{Cause: "the image " + c.Image + " is no longer on the node", Remedy: `load it again with "holdfast image load FILE"`}, true
 	default:
-		return obstacle{
-			"the image " + c.Image + " is no longer on the node, and its registry may be unavailable at the next start",
-			`load it again with "holdfast image load FILE"; if a registry has it, restart the pod while that is reachable`,
+		return Obstacle{
+			Cause:  "the image " + c.Image + " is no longer on the node, and its registry may be unavailable at the next start",
+			Remedy: `load it again with "holdfast image load FILE"; if a registry has it, restart the pod while that is reachable`,
 		}, true
 	}
 }

@@ -1,5 +1,6 @@
-// Package nextstart finds what would prevent running pods from starting again, as after a reboot, and
-// the configuration that they would only see then.
+// Package nextstart finds what would prevent pods from starting. [Obstacles] is the one list of those causes. The
+// node applies it to running pods, which must start again after a reboot, and to the pods that an edit would create.
+// The package also finds the configuration that running pods would only see at their next start.
 //
 // It reports only what it knows: an object, image or file whose state cannot be read is assumed to be
 // in order. It changes nothing, and starts no goroutines.
@@ -24,10 +25,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// A Node is the state of the node that a start depends on. All fields are required.
+// A Node is the state of the node that a start depends on. All functions are required, but only [Problems] calls
+// FingerprintKey.
 type Node struct {
 	// Admission is the node as admission sees it.
 	Admission podadmit.Node
+	// Handlers are the runtime's handlers. Older runtimes list none.
+	Handlers []v1.NodeRuntimeHandler
 	// Object returns a ConfigMap, Secret, ServiceAccount or RuntimeClass that a pod refers to.
 	Object configuse.Getter
 	// Image returns the local image that a name or ID refers to, or nil if there is none.
@@ -51,23 +55,19 @@ type Node struct {
 	LenientSubPathExpr bool
 }
 
-// An obstacle is one cause for which a pod would not start.
-type obstacle struct {
-	cause, remedy string
+// An Obstacle is one cause for which a pod would not start.
+type Obstacle struct {
+	Cause, Remedy string
+	// HostPathVolume names the volume, if its hostPath is the cause.
+	HostPathVolume string
 }
 
-// Problems returns the warnings about the running pods among pods, none of which may be terminating.
-// The Object of each warning is its pod.
-func Problems(n Node, pods []*v1.Pod) []health.Problem {
-	pods = slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return pod.Status.Phase != v1.PodRunning })
+// Obstacles returns why some pods would not start together, by their UIDs.
+func Obstacles(n Node, pods []*v1.Pod) map[types.UID][]Obstacle {
 	rejections := n.rejections(pods)
-	var problems []health.Problem
+	obstacles := map[types.UID][]Obstacle{}
 	for _, pod := range pods {
-		problems = append(problems, n.exposedVolumes(pod)...)
-		if !startsAgain(pod) {
-			continue
-		}
-		obstacles := slices.Concat(
+		obstacles[pod.UID] = slices.Concat(
 			n.missingObjects(pod),
 			n.missingAccount(pod),
 			n.missingImages(pod),
@@ -76,17 +76,32 @@ func Problems(n Node, pods []*v1.Pod) []health.Problem {
 			n.missingVariables(pod),
 			rejections[pod.UID],
 		)
-		for _, o := range obstacles {
+	}
+	return obstacles
+}
+
+// Problems returns the warnings about the running pods among pods, none of which may be terminating.
+// The Object of each warning is its pod.
+func Problems(n Node, pods []*v1.Pod) []health.Problem {
+	pods = slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return pod.Status.Phase != v1.PodRunning })
+	obstacles := Obstacles(n, pods)
+	var problems []health.Problem
+	for _, pod := range pods {
+		problems = append(problems, n.exposedVolumes(pod)...)
+		if !startsAgain(pod) {
+			continue
+		}
+		for _, o := range obstacles[pod.UID] {
 			problems = append(problems, health.Problem{
 				Code:     health.WouldNotRestart,
 				Severity: health.Warning,
 				Object:   health.Pod(pod.Namespace, pod.Name),
-				Message:  o.cause + ": the pod runs, but would not start again",
-				Hint:     o.remedy,
+				Message:  o.Cause + ": the pod runs, but would not start again",
+				Hint:     o.Remedy,
 			})
 		}
 		// The remedy for outdated configuration is a restart, which an obstacle makes harmful.
-		if len(obstacles) == 0 {
+		if len(obstacles[pod.UID]) == 0 {
 			problems = append(problems, n.outdatedConfig(pod)...)
 		}
 	}
@@ -99,23 +114,23 @@ func startsAgain(pod *v1.Pod) bool {
 }
 
 // missingObjects checks the ConfigMaps and Secrets that a pod requires, and their keys.
-func (n Node) missingObjects(pod *v1.Pod) []obstacle {
-	var obstacles []obstacle
+func (n Node) missingObjects(pod *v1.Pod) []Obstacle {
+	var obstacles []Obstacle
 	for _, gap := range configuse.Missing(pod, n.Object) {
 		object := fmt.Sprintf("%s %s", gap.Object.Kind, gap.Object.Name)
 		if len(gap.Keys) == 0 {
-			obstacles = append(obstacles, obstacle{object + " does not exist", "create it again, or remove the pod's reference to it"})
+			obstacles = append(obstacles, Obstacle{Cause: object + " does not exist", Remedy: "create it again, or remove the pod's reference to it"})
 			continue
 		}
 		cause := fmt.Sprintf("%s has no key %s", object, strings.Join(gap.Keys, " or "))
-		obstacles = append(obstacles, obstacle{cause, "restore the key, or correct the pod's reference to it"})
+		obstacles = append(obstacles, Obstacle{Cause: cause, Remedy: "restore the key, or correct the pod's reference to it"})
 	}
 	return obstacles
 }
 
 // missingAccount checks the ServiceAccount of a pod that needs a token. The account "default" is
 // created again whenever it is deleted.
-func (n Node) missingAccount(pod *v1.Pod) []obstacle {
+func (n Node) missingAccount(pod *v1.Pod) []Obstacle {
 	name := pod.Spec.ServiceAccountName
 	if name == "" || name == "default" || !needsToken(pod) {
 		return nil
@@ -124,7 +139,7 @@ func (n Node) missingAccount(pod *v1.Pod) []obstacle {
 	if !apierrors.IsNotFound(err) {
 		return nil
 	}
-	return []obstacle{{"ServiceAccount " + name + " does not exist", "create it again, or change the pod's serviceAccountName"}}
+	return []Obstacle{{Cause: "ServiceAccount " + name + " does not exist", Remedy: "create it again, or change the pod's serviceAccountName"}}
 }
 
 func needsToken(pod *v1.Pod) bool {
@@ -138,12 +153,12 @@ func needsToken(pod *v1.Pod) bool {
 }
 
 // missingHandler checks the pod's RuntimeClass and its handler.
-func (n Node) missingHandler(pod *v1.Pod) []obstacle {
+func (n Node) missingHandler(pod *v1.Pod) []Obstacle {
 	handler := ""
 	if name := pod.Spec.RuntimeClassName; name != nil && *name != "" {
 		object, err := n.Object(podvolumes.Ref{Kind: podvolumes.RefRuntimeClass, Name: *name})
 		if apierrors.IsNotFound(err) {
-			return []obstacle{{"RuntimeClass " + *name + " does not exist", "create it again, or remove the pod's runtimeClassName"}}
+			return []Obstacle{{Cause: "RuntimeClass " + *name + " does not exist", Remedy: "create it again, or remove the pod's runtimeClassName"}}
 		}
 		class, known := object.(*nodev1.RuntimeClass)
 		if !known {
@@ -152,23 +167,18 @@ func (n Node) missingHandler(pod *v1.Pod) []obstacle {
 		handler = class.Handler
 	}
 	if n.lacksHandler(handler) {
-		return []obstacle{{
-			"the container runtime has no handler " + handler,
-			"configure the handler again, or remove the pod's runtimeClassName",
+		return []Obstacle{{
+			Cause:  "the container runtime has no handler " + handler,
+			Remedy: "configure the handler, or remove the pod's runtimeClassName",
 		}}
 	}
 	if err := n.CheckHandler(handler); err != nil {
-		return []obstacle{{err.Error(), "install the program again, or change runtimeHandlers in the node's configuration"}}
+		return []Obstacle{{Cause: err.Error(), Remedy: "install the program, or change runtimeHandlers in the node's configuration"}}
 	}
 	return nil
 }
 
-// lacksHandler reports whether the runtime's list of handlers lacks the named handler. Older runtimes have no
-// such list, and the result is then false.
+// lacksHandler reports whether the runtime lists its handlers, and the named handler is not among them.
 func (n Node) lacksHandler(name string) bool {
-	node := n.Admission.Node
-	if name == "" || node == nil || len(node.Status.RuntimeHandlers) == 0 {
-		return false
-	}
-	return !slices.ContainsFunc(node.Status.RuntimeHandlers, func(h v1.NodeRuntimeHandler) bool { return h.Name == name })
+	return name != "" && len(n.Handlers) > 0 && !slices.ContainsFunc(n.Handlers, func(h v1.NodeRuntimeHandler) bool { return h.Name == name })
 }

@@ -49,7 +49,8 @@ func testNode(t *testing.T, value string) Node {
 	isGone := func(name string) bool { return strings.Contains(name, "gone") }
 	return Node{
 		Admission: podadmit.Node{Node: decode[v1.Node](t, `{metadata: {labels: {zone: a}},
-			status: {allocatable: {pods: 10, cpu: 1}, runtimeHandlers: [{name: crun}, {name: broken}]}}`)},
+			status: {allocatable: {pods: 10, cpu: 1}}}`)},
+		Handlers: []v1.NodeRuntimeHandler{{Name: "crun"}, {Name: "broken"}},
 		Object: func(ref podvolumes.Ref) (runtime.Object, error) {
 			switch {
 			case isGone(ref.Name):

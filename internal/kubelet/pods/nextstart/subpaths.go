@@ -12,13 +12,13 @@ import (
 )
 
 // missingVariables checks the variables in the subPathExpr of a pod's mounts, unless the node is lenient.
-func (n Node) missingVariables(pod *v1.Pod) []obstacle {
+func (n Node) missingVariables(pod *v1.Pod) []Obstacle {
 	if n.LenientSubPathExpr {
 		return nil
 	}
-	var obstacles []obstacle
+	var obstacles []Obstacle
 	for _, cause := range n.emptyVariables(pod) {
-		obstacles = append(obstacles, obstacle{cause, "give the variable a value"})
+		obstacles = append(obstacles, Obstacle{Cause: cause, Remedy: "give the variable a value"})
 	}
 	return obstacles
 }
