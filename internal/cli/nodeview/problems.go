@@ -113,7 +113,7 @@ func printProblem(w io.Writer, p health.Problem, format cli.Format, width int, n
 	}
 }
 
-// printRemedy writes a remedy, if there is one. Of several commands, each gets its own line, which is never wrapped.
+// printRemedy writes a remedy, if there is one. If it lists steps, each command gets its own line, which is never wrapped.
 func printRemedy(w io.Writer, remedy string, width int) {
 	lines := remedytext.Lines(remedy)
 	if lines == nil && remedy != "" {
@@ -128,15 +128,19 @@ func printRemedy(w io.Writer, remedy string, width int) {
 	}
 }
 
-// wrapHint wraps a remedy, but never inside quotes, so that a command in it can be copied.
+// wrapHint wraps a remedy, but never inside a command, so that the command can be copied.
 func wrapHint(hint string, width int) string {
-	// glue stands in for the spaces inside quotes. It cannot occur in the text, because Visible escapes it.
+	// glue stands in for the spaces in a command. It cannot occur in the text, because Visible escapes it.
 	const glue = "\x00"
-	parts := strings.Split(cli.Visible(hint), `"`)
-	for i := 1; i < len(parts); i += 2 {
-		parts[i] = strings.ReplaceAll(parts[i], " ", glue)
+	var text strings.Builder
+	for _, part := range remedytext.Split(hint) {
+		if part.IsCommand {
+			text.WriteString(`"` + strings.ReplaceAll(cli.Visible(part.Text), " ", glue) + `"`)
+		} else {
+			text.WriteString(cli.Visible(part.Text))
+		}
 	}
-	wrapped := cli.Wrap(detailIndent+strings.Join(parts, `"`), detailIndent, width)
+	wrapped := cli.Wrap(detailIndent+text.String(), detailIndent, width)
 	return strings.ReplaceAll(wrapped, glue, " ")
 }
 

@@ -119,17 +119,16 @@ func TestEachCommandOfARemedyHasALine(t *testing.T) {
 	const create = "echo '{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: new}}' | holdfast kubectl create -f -"
 	p := health.Problem{
 		Message: "held",
-		Hint:    `undo the edit; or run "holdfast stop db", "` + create + `", "cp -a '/a\nb' /c"; or run: holdfast start db --without-data`,
+		Hint:    `undo the edit; or run "holdfast stop db", "` + create + `", "cp -a $'/a\012b' /c"; or run "holdfast start db --without-data"`,
 	}
 	want := `
       undo the edit; or run
         holdfast stop db
         ` + create + `
-        cp -a '/a\nb' /c
-      or run:
+        cp -a $'/a\012b' /c
+      or run
         holdfast start db --without-data
 `
-	p.Hint = strings.ReplaceAll(p.Hint, `\n`, "\n") // A line break in a path must not begin another command.
 
 	for name, write := range map[string]func(io.Writer) error{
 		"status in a pipe":     func(w io.Writer) error { printProblem(w, p, cli.Table, 0, time.Now()); return nil },

@@ -1,11 +1,16 @@
 // Package remedytext finds the commands in a problem's remedy, so that the terminal and the dashboard can show
-// them ready to copy. In JSON a remedy stays one line, with its commands in double quotes.
+// them ready to copy.
+//
+// A remedy is one line. A command in it is a program with arguments, in double quotes and in the notation of
+// [shellword.Line]. Free text in its sentences has no double quotes ([shellword.Prose]), and so cannot imitate
+// a command. What has any other shell syntax is text, such as a command in which an earlier release left a field unquoted.
 //
 // Everything here is a pure function.
 package remedytext
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -16,47 +21,43 @@ type Part struct {
 }
 
 const (
-	// commandStart matches the first word of a command, and the space after it.
-	commandStart = `(?:holdfast|holdfast-guard|kubectl|chmod|cp|docker|echo|git|journalctl|kill|mkdir|modprobe|mount|sops|sudo|sysctl|systemctl|tar) `
-	// arguments matches the rest of a command in double quotes. Inside its single quotes, a double quote does not end it.
-	arguments = `(?:\\.|'[^']*'|[^"'\\])*`
+	// program matches a name or an absolute path. It has no colon, unlike a setting such as "pinImages: true".
+	program = `[a-z/][\w./-]*`
+	// word matches an argument: plain, in single quotes, or both.
+	word = `(?:[\w@%+=:,./-]|\$?'[^'\pC]*'|\\')+`
+	// operator matches the syntax that joins commands, and the placeholder of find.
+	operator = `\||&&|\{\}`
 )
 
-// commandPattern matches a command in double quotes (group 1), or an unquoted command that ends the remedy (group 2).
-var commandPattern = regexp.MustCompile(`"(` + commandStart + arguments + `)"|run: (` + commandStart + `.*)$`)
+var commandPattern = regexp.MustCompile(`"(` + program + `(?: (?:` + word + `|` + operator + `))+)"`)
 
-// Split separates the commands in a remedy from the text around them.
+// Split separates the commands in a remedy from the text around them. The first and the last part are text.
 func Split(remedy string) []Part {
 	var parts []Part
 	done := 0
 	for _, match := range commandPattern.FindAllStringSubmatchIndex(remedy, -1) {
-		textEnd, start, end := match[0], match[2], match[3]
-		if start < 0 { // The command is unquoted.
-			textEnd, start, end = match[4], match[4], match[5]
-		}
-		parts = append(parts, Part{Text: remedy[done:textEnd]}, Part{Text: remedy[start:end], IsCommand: true})
+		parts = append(parts, Part{Text: remedy[done:match[0]]}, Part{Text: remedy[match[2]:match[3]], IsCommand: true})
 		done = match[1]
 	}
 	return append(parts, Part{Text: remedy[done:]})
 }
 
-// Lines returns a remedy with several commands as lines, in which each command stands alone. The line breaks
-// replace the commas and semicolons after the commands. It returns nil for any other remedy.
+// Lines returns a remedy that lists steps, as in `run "a b", "c d"`, as lines in which each command stands alone. The
+// line breaks replace the commas and semicolons after the commands. It returns nil for any other remedy, whose
+// commands are parts of its sentences.
 func Lines(remedy string) []Part {
+	parts := Split(remedy)
+	if !slices.Contains(parts, Part{Text: ", "}) {
+		return nil
+	}
 	var lines []Part
-	commands := 0
-	for _, part := range Split(remedy) {
-		if part.IsCommand {
-			commands++
-		} else {
+	for _, part := range parts {
+		if !part.IsCommand {
 			part.Text = strings.TrimSpace(strings.TrimLeft(part.Text, ",;"))
 		}
 		if part.Text != "" {
 			lines = append(lines, part)
 		}
-	}
-	if commands < 2 {
-		return nil
 	}
 	return lines
 }
