@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // NoCommand is the argument validator of a command that only has subcommands. It rejects any
@@ -18,7 +20,12 @@ func NoCommand(cmd *cobra.Command, args []string) error {
 	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
 		hint = `: did you mean "` + strings.Join(near, `" or "`) + `"?`
 	}
-	return fmt.Errorf("%q is not a command of %s%s (see \"%s --help\")", args[0], cmd.Name(), hint, cmd.CommandPath())
+	return fmt.Errorf("%q is not a command of %s%s (see %q)", args[0], cmd.Name(), hint, HelpCommand(cmd))
+}
+
+// HelpCommand returns the command that prints the help of cmd.
+func HelpCommand(cmd *cobra.Command) shellword.Line {
+	return shellword.Command("", strings.Fields(cmd.CommandPath())...).Flag("--help")
 }
 
 // NeedRoot fails early for a command that would otherwise fail midway without root.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/cleanupjob"
@@ -69,7 +70,7 @@ type Config struct {
 	// PodName and PodUID identify the provisioner's own pod, if it is known; see [ondemand.Config].
 	PodName, PodUID string
 	// Command is optional; see [lifecycle.Node].
-	Command string
+	Command shellword.Line
 	// SingleNode indicates that the cluster has no other node; see [ondemand.Config].
 	SingleNode bool
 	// NodeID, RootDir and NewNode describe a standalone node; see [dirpool.Node].

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
 )
 
@@ -259,8 +260,9 @@ func (h *Host) ShimProblems() []health.Problem {
 			Severity: health.Error,
 			Object:   health.Object{Kind: "Shim", Name: strconv.Itoa(pid)},
 			Message:  "the shim does not respond, so the containers of these pods cannot be stopped, restarted or entered: " + strings.Join(shim.pods(), ", "),
-			Hint:     fmt.Sprintf(`the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; "kill -9 %d" does so now, without a grace period`, pid),
-			Since:    shim.since,
+			Hint: fmt.Sprintf("the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; %q does so now, without a grace period",
+				shellword.Command("kill -9", strconv.Itoa(pid))),
+			Since: shim.since,
 		})
 	}
 	return problems

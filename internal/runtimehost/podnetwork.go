@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
@@ -169,7 +170,8 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 	for _, b := range blocks {
 		hint := b.Remedy()
 		if b.Chain.IsFirewalld() && inZone {
-			hint = fmt.Sprintf("check the zone of %s: firewall-cmd --zone %s --change-interface %[1]s", r.cfg.Bridge, hostfirewall.Zone)
+			hint = fmt.Sprintf("check the zone of %s: %s", r.cfg.Bridge,
+				shellword.Command("firewall-cmd").Flag("--zone", hostfirewall.Zone).Flag("--change-interface", r.cfg.Bridge))
 		}
 		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})
 	}

@@ -63,8 +63,8 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 			Field:    dir,
 			Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
 				"they are in no backup, and are erased when the container restarts", volume.Container, containers[i].VolumeMounts[mount].Name),
-			Hint: fmt.Sprintf(`stop its clients so that it writes nothing, run "cp -aT %s %s", and only then restart its pod, which then uses the copy`,
-				shellword.Quote(volume.HostPath), shellword.Quote(volume.Hidden)),
+			Hint: fmt.Sprintf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
+				shellword.Command("cp -aT", volume.HostPath, volume.Hidden)),
 		}, true
 	}
 
@@ -80,6 +80,6 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 		Message: fmt.Sprintf("container %s writes to a VOLUME of its image, where no volume is mounted: "+
 			"the files are in no backup, and are erased when the container restarts", volume.Container),
 		Hint: fmt.Sprintf("to retain them, copy %s elsewhere first, and then mount a claim with that copy at %s; if they are disposable, mount an emptyDir there",
-			shellword.Quote(volume.HostPath), dir),
+			shellword.Prose(volume.HostPath), shellword.Prose(dir)),
 	}, true
 }

@@ -70,8 +70,9 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 			Field:    p.path,
 			Message:  p.description + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
 			// "docker cp" would lose the owners of the files.
-			Hint: fmt.Sprintf(`stop the container, run "docker export CONTAINER | tar -x --numeric-owner -C DIR %s" as root, `+
-				"and create a new container with -v DIR%[2]s:%[2]s", shellword.Quote(strings.TrimPrefix(p.mount, "/")), shellword.Quote(p.mount)),
+			Hint: fmt.Sprintf("stop the container, run %q as root, and create a new container with %s",
+				shellword.Command("docker export CONTAINER").Pipe(shellword.Command("tar -x --numeric-owner -C DIR", strings.TrimPrefix(p.mount, "/"))),
+				shellword.Command("").Flag("-v", "DIR"+p.mount+":"+p.mount)),
 		})
 	}
 	return warnings

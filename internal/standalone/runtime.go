@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -257,7 +258,7 @@ func newArchives(env *environment, runtime *privateRuntime, s *sources, lists *i
 		socket := strings.TrimPrefix(env.cfg.ContainerRuntimeEndpoint, "unix://")
 		cfg.Unused = imagedir.Unused{
 			Message: "not imported: archives are imported only into the private containerd, and this node uses an external runtime",
-			Hint:    "import it manually; for containerd: ctr --address " + socket + " --namespace k8s.io images import",
+			Hint:    "import it manually; for containerd: " + shellword.Command("ctr").Flag("--address", socket).Flag("--namespace k8s.io").Arg("images", "import").String(),
 		}
 	}
 	return imagedir.New(cfg)

@@ -33,6 +33,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
@@ -269,7 +270,7 @@ func (e *environment) mayPrune(set manifestdir.Set) bool {
 func dirWarnings(set manifestdir.Set) []health.Problem {
 	var warnings []health.Problem
 	if git := set.Git; git.Name != "" {
-		hint := fmt.Sprintf(`finish it, or undo it with "git %s --abort" in that directory`, git.Name)
+		hint := fmt.Sprintf("finish it, or undo it with %q in that directory", shellword.Command("git", git.Name).Flag("--abort"))
 		if git.Name == "checkout" {
 			hint = "if no git command is running, remove " + git.Marker
 		}

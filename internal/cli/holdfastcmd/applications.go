@@ -109,7 +109,7 @@ func announceIfSlow(cmd *cobra.Command, text string) (done func()) {
 func applicationArgs(limit int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return fmt.Errorf(`name one of the applications that "holdfast status" lists (see "%s --help")`, cmd.CommandPath())
+			return fmt.Errorf(`name one of the applications that "holdfast status" lists (see %q)`, cli.HelpCommand(cmd))
 		}
 		return cobra.MaximumNArgs(limit)(cmd, args)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -24,7 +25,7 @@ func TestBackupFile(t *testing.T) {
 func TestRestorePrintsKeyChange(t *testing.T) {
 	var out strings.Builder
 	start := restore.Start{KeyChange: restore.KeyChange{Config: "/etc/node.yaml", From: "/old.key", To: "/new.key"}}
-	new(restoreFlags).printRestored(&out, &instance.Instance{Root: "/srv/node"}, "b", restore.Restored{Start: start})
+	new(restoreFlags).printRestored(&out, &instance.Instance{Root: "/srv/node"}, shellword.Command("b"), restore.Restored{Start: start})
 	if want := "set security.encryptionKeyFile to /new.key in /etc/node.yaml"; !strings.Contains(out.String(), want) {
 		t.Errorf("got %q, want it to contain %q", out.String(), want)
 	}

@@ -145,7 +145,7 @@ func installedCRDs(ctx context.Context, g *global) ([]apiextensionsv1.CustomReso
 func withUsageExit(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := check(cmd, args); err != nil {
-			return &exitError{exitCannotRun, errors.New(err.Error() + " (see \"" + cmd.CommandPath() + " --help\")")}
+			return &exitError{exitCannotRun, errors.New(err.Error() + " (see " + cli.HelpCommand(cmd).Quoted() + ")")}
 		}
 		return nil
 	}

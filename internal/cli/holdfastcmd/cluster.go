@@ -88,7 +88,7 @@ func checkAPI(in *instance.Instance) error {
 		return fmt.Errorf(`%w; for read-only access without sudo, save the output of "sudo holdfast kubeconfig --user NAME" in a file, and set KUBECONFIG to it`, err)
 	}
 	if _, running := in.Running(); !running {
-		return fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\"", in.Root, in.RootDirFlag())
+		return fmt.Errorf("the node in %s is not running: start it with %q", in.Root, in.UpCommand())
 	}
 	return nil
 }

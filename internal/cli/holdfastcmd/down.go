@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
@@ -36,7 +37,7 @@ A systemd unit that runs the node is stopped too, but remains enabled.
 				return err
 			}
 			if unit != "" {
-				step(fmt.Sprintf(`"systemctl start %s" starts the node again, and so does a reboot if the unit is enabled.`, unit))
+				step(fmt.Sprintf("%q starts the node again, and so does a reboot if the unit is enabled.", shellword.Command("systemctl start", string(unit))))
 			}
 			step("The node is down.")
 			return nil

@@ -152,12 +152,12 @@ func (o *exportOptions) print(w io.Writer, in *instance.Instance, plan *clustere
 	paragraph("", "Exported to "+o.dir+", which contains Secrets: protect it like the node itself. The node's volumes now have the reclaim policy Retain.")
 	fmt.Fprintf(cli.Escape(w), `
 Next:
-  1. Stop the node: holdfast down%s
+  1. Stop the node: %s
      If systemd runs it, keep it from starting at boot: systemctl disable holdfast
   2. Make this host a node of the cluster, with the name %s.
   3. Do what the notes above say. Then, with KUBECONFIG set to the cluster's, run:
      %s
-`, in.RootDirFlag(), plan.NodeName, shellword.Quote(filepath.Join(o.dir, clusterexport.Script)))
+`, in.DownCommand(), plan.NodeName, shellword.Command("", filepath.Join(o.dir, clusterexport.Script)))
 	return nil
 }
 

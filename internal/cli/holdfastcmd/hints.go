@@ -16,14 +16,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
-// rootDirFlag returns the flag that directs a suggested command at the node that the command line has selected,
-// after a space. It is empty if the suggestion needs none.
-func rootDirFlag(cmd *cobra.Command) string {
+// selectedNode returns the node that --root-dir selects, for the commands that a message suggests.
+func selectedNode(cmd *cobra.Command) *instance.Instance {
 	flag := cmd.Flag("root-dir")
 	if flag == nil || !flag.Changed || flag.Value.String() == "" {
-		return ""
+		return &instance.Instance{Root: instance.DefaultRoot}
 	}
-	return (&instance.Instance{Root: flag.Value.String()}).RootDirFlag()
+	return &instance.Instance{Root: flag.Value.String()}
+}
+
+// suggest returns the command with args for the node that --root-dir selects.
+func suggest(cmd *cobra.Command, args ...string) shellword.Line {
+	return selectedNode(cmd).WithRootDir(shellword.Command("holdfast", args...))
 }
 
 var suggestedCommand = regexp.MustCompile(`"holdfast [^"]*"`)
@@ -32,11 +36,11 @@ var suggestedCommand = regexp.MustCompile(`"holdfast [^"]*"`)
 // own is the command that has failed, which a message may name.
 func suggestsDefaultNode(message, own string) bool {
 	return slices.ContainsFunc(suggestedCommand.FindAllString(message, -1), func(command string) bool {
-		return command != `"`+own+`"` && !strings.Contains(command, " --root-dir ") && !strings.Contains(command, " --help")
+		return command != `"`+own+`"` && !strings.Contains(command, " --root-dir ") && !strings.Contains(command, "--help")
 	})
 }
 
-// commandName returns the shell word that runs the binary at exe: "holdfast" if PATH leads to it,
+// commandName returns the name that runs the binary at exe: "holdfast" if PATH leads to it,
 // and its path otherwise.
 func commandName(exe string) string {
 	found, err := exec.LookPath("holdfast")
@@ -47,7 +51,7 @@ func commandName(exe string) string {
 	if exe == "" || isInPath {
 		return "holdfast"
 	}
-	return shellword.Quote(exe)
+	return exe
 }
 
 // hasManifests reports whether a node has a remote source, or a manifest or a subdirectory in its manifest directory.
@@ -67,7 +71,7 @@ func firstExample(exe string) string {
 	for _, dir := range []string{"share/holdfast/examples", "examples"} {
 		path := filepath.Join(exe, "..", "..", dir, "hello.yaml")
 		if _, err := os.Stat(path); err == nil {
-			return shellword.Quote(path)
+			return path
 		}
 	}
 	return "MANIFEST.yaml"

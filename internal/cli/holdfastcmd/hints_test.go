@@ -33,7 +33,7 @@ func TestHintsNameWhatExists(t *testing.T) {
 	for _, c := range []struct{ exe, command, example string }{
 		{"checkout/bin/holdfast", "holdfast", dir + "/checkout/examples/hello.yaml"},
 		{"prefix/bin/holdfast", dir + "/prefix/bin/holdfast", dir + "/prefix/share/holdfast/examples/hello.yaml"},
-		{"a copy/holdfast", "'" + dir + "/a copy/holdfast'", "MANIFEST.yaml"},
+		{"a copy/holdfast", dir + "/a copy/holdfast", "MANIFEST.yaml"},
 	} {
 		exe := filepath.Join(dir, c.exe)
 		if command, example := commandName(exe), firstExample(exe); command != c.command || example != c.example {

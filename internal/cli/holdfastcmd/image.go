@@ -67,7 +67,7 @@ func openImageStore(cmd *cobra.Command, g *global) (*imageStore, error) {
 		return nil, err
 	}
 	if report.PID == 0 {
-		return nil, &exitError{exitNotRunning, fmt.Errorf(`%w: start it with "holdfast up --detach%s"`, control.ErrNotRunning, in.RootDirFlag())}
+		return nil, &exitError{exitNotRunning, fmt.Errorf("%w: start it with %q", control.ErrNotRunning, in.UpCommand())}
 	}
 
 	cfg := nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)

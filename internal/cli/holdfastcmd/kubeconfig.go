@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/accounts"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -146,7 +147,7 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	}
 	report, err := control.NewClient(in.ControlSocket()).Report(ctx)
 	if err != nil {
-		return fmt.Errorf("%w (start it with \"holdfast up --detach%s\")", err, in.RootDirFlag())
+		return fmt.Errorf("%w (start it with %q)", err, in.UpCommand())
 	}
 	config, err := in.AdminConfig()
 	if err != nil {
@@ -162,7 +163,7 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 		return listAccounts(ctx, cmd.OutOrStdout(), manager, f.format)
 	case f.revoke != "":
 		if err := manager.Revoke(ctx, f.revoke); err != nil {
-			return fmt.Errorf("revoke %w (see \"holdfast kubeconfig --list%s\")", err, in.RootDirFlag())
+			return fmt.Errorf("revoke %w (see %q)", err, in.WithRootDir(shellword.Command("holdfast kubeconfig --list")))
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "Account %s is revoked: its tokens stop working within ten seconds.\n", f.revoke)
 		return nil

@@ -4,30 +4,25 @@ import (
 	"cmp"
 	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
-	"io/fs"
-	"path/filepath"
+	"go/types"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	kubectl "k8s.io/kubectl/pkg/cmd"
+
+	"github.com/holdfast-dev/holdfast/test/harness/sourcetext"
 )
 
-// variable stands for a part of a message that is known only at run time.
-const variable = "VAR"
+const variable = sourcetext.Variable
 
 var (
-	// verb matches a formatting verb.
-	verb = regexp.MustCompile(`%(\[\d+\])?[.\d]*[sqvdw]`)
-	// printedCommand matches a command in quotes, or one that ends a message because it has quotes of its own. In
-	// place of "holdfast", a quoted command may begin with a variable that has the name and the root directory.
-	printedCommand = regexp.MustCompile(`"(?:sudo )?(?:holdfast|(` + variable + `))(?:` + variable + `)? ([a-z-][^"]*)"|` + "`holdfast ([^`]+)`" + `|: holdfast ([^\n]+)$`)
+	// printedCommand matches a literal command in quotes, or one that ends a message.
+	printedCommand = regexp.MustCompile(`"(?:sudo )?holdfast ([a-z-][^"]*)"|` + "`holdfast ([^`]+)`" + `|: holdfast ([^\n]+)$`)
 	exampleCommand = regexp.MustCompile(`(?:^|[\s(])holdfast ([^\n]+)`)
 	// shellWord matches a word with its quotes.
 	shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
@@ -38,27 +33,23 @@ var (
 // TestPrintedCommandsParse checks each command in an error, a hint or a remedy against the real commands: its
 // subcommands, flags and number of arguments. A help text may also mention a command without its arguments.
 func TestPrintedCommandsParse(t *testing.T) {
-	files, found := token.NewFileSet(), 0
-	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-			return err
-		}
-		file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
-		for _, m := range messagesOf(file) {
-			for _, line := range commandsIn(m.text) {
-				found++
-				if err := parseCommandLine(newCommand(), line, m.isHelp); err != nil {
-					t.Errorf("%s: holdfast %s: %v", files.Position(m.pos), line, err)
-				}
+	count := 0
+	sourcetext.Walk(t, "../..", func(files *token.FileSet, file *ast.File) {
+		check := func(pos token.Pos, line string, isMention bool) {
+			count++
+			if err := parseCommandLine(newCommand(), line, isMention); err != nil {
+				t.Errorf("%s: holdfast %s: %v", files.Position(pos), line, err)
 			}
 		}
-		return nil
+		builtCommands(file, check)
+		for _, m := range sourcetext.Messages(file) {
+			for _, line := range commandsIn(m.Text) {
+				check(m.Pos, line, m.IsHelp)
+			}
+		}
 	})
-	if err != nil || found < 200 {
-		t.Fatalf("found %d commands: %v", found, err)
+	if count < 200 {
+		t.Fatalf("found only %d commands", count)
 	}
 }
 
@@ -84,7 +75,7 @@ func TestExamplesParse(t *testing.T) {
 
 func TestParseCommandLineFindsMistakes(t *testing.T) {
 	for line, isValid := range map[string]bool{
-		"stop VARVAR":                      true,
+		"stop VAR":                         true,
 		"wait --timeout VAR":               true,
 		"--root-dir VAR kubectl get pods":  true,
 		"stop":                             false,
@@ -103,84 +94,63 @@ func TestParseCommandLineFindsMistakes(t *testing.T) {
 	}
 }
 
-// A message is a string literal or a concatenation.
-type message struct {
-	pos    token.Pos
-	text   string
-	isHelp bool
-}
-
-func messagesOf(file *ast.File) (messages []message) {
-	var visit func(node ast.Node, isHelp bool)
-	visit = func(root ast.Node, isHelp bool) {
-		ast.Inspect(root, func(node ast.Node) bool {
-			if !isHelp && isHelpText(node) {
-				visit(node, true)
-				return false
-			}
-			if expr, ok := node.(ast.Expr); ok {
-				if text, others := flatten(expr); text != variable {
-					messages = append(messages, message{expr.Pos(), verb.ReplaceAllString(text, variable), isHelp})
-					for _, other := range others {
-						visit(other, isHelp)
-					}
-					return false
-				}
-			}
+// builtCommands calls found with the arguments of each command of holdfast that a file builds with package shellword.
+// A command that is assigned or returned is a mention, because it may get its arguments later.
+func builtCommands(file *ast.File, found func(pos token.Pos, line string, isMention bool)) {
+	seen := map[ast.Expr]bool{}
+	ast.PreorderStack(file, nil, func(node ast.Node, stack []ast.Node) bool {
+		call, ok := node.(*ast.CallExpr)
+		if !ok || seen[call] {
 			return true
-		})
-	}
-	visit(file, false)
-	return messages
+		}
+		words := wordsOf(call, seen)
+		if len(words) > 1 && words[0] == "holdfast" && words[1] != variable {
+			_, isAssigned := stack[len(stack)-1].(*ast.AssignStmt)
+			_, isReturned := stack[len(stack)-1].(*ast.ReturnStmt)
+			found(call.Pos(), strings.Join(words[1:], " "), isAssigned || isReturned)
+		}
+		return true
+	})
 }
 
-var (
-	helpName   = regexp.MustCompile(`^(Short|Long|Example)$|(Help|Usage)$`)
-	flagMethod = regexp.MustCompile(`Var(P)?$|^(String|Bool|Int)P?$`)
-)
+// wordsOf returns the words of a chain of calls that builds a command, or nil. It adds those calls to seen.
+func wordsOf(expr ast.Expr, seen map[ast.Expr]bool) []string {
+	call, ok := expr.(*ast.CallExpr)
+	if !ok || call.Ellipsis.IsValid() {
+		return nil
+	}
+	var args []string
+	for _, arg := range call.Args {
+		text, _ := sourcetext.Flatten(arg)
+		args = append(args, text)
+	}
 
-// isHelpText reports whether a node defines the help of a command or a flag.
-func isHelpText(node ast.Node) bool {
-	switch node := node.(type) {
-	case *ast.KeyValueExpr:
-		key, ok := node.Key.(*ast.Ident)
-		return ok && helpName.MatchString(key.Name)
-	case *ast.ValueSpec:
-		return helpName.MatchString(node.Names[0].Name)
-	case *ast.CallExpr:
-		method, ok := node.Fun.(*ast.SelectorExpr)
-		return ok && len(node.Args) >= 3 && flagMethod.MatchString(method.Sel.Name)
+	var words []string
+	switch name := types.ExprString(call.Fun); {
+	case name == "shellword.Command":
+		words = args
+	case name == "suggest":
+		words = append([]string{"holdfast"}, args[1:]...)
+	case strings.HasSuffix(name, ".Holdfast"):
+		words = append([]string{"holdfast"}, args...)
+	case strings.HasSuffix(name, ".WithRootDir"):
+		return wordsOf(call.Args[0], seen)
+	case strings.HasSuffix(name, ".Arg"), strings.HasSuffix(name, ".Flag"):
+		if words = wordsOf(call.Fun.(*ast.SelectorExpr).X, seen); words == nil {
+			return nil
+		}
+		words = append(words, args...)
 	default:
-		return false
+		return nil
 	}
-}
-
-// flatten returns the text of a concatenation, and the operands in it that are not string literals.
-func flatten(expr ast.Expr) (text string, others []ast.Expr) {
-	if literal, ok := expr.(*ast.BasicLit); ok && literal.Kind == token.STRING {
-		text, _ = strconv.Unquote(literal.Value) // The parser has accepted it.
-		return text, nil
-	}
-	sum, ok := expr.(*ast.BinaryExpr)
-	if !ok || sum.Op != token.ADD {
-		return variable, []ast.Expr{expr}
-	}
-	left, leftOthers := flatten(sum.X)
-	right, rightOthers := flatten(sum.Y)
-	return left + right, slices.Concat(leftOthers, rightOthers)
+	seen[call] = true
+	return strings.Fields(strings.ReplaceAll(strings.Join(words, " "), "= ", "="))
 }
 
 // commandsIn returns the arguments of each command of holdfast in a message.
 func commandsIn(text string) (lines []string) {
 	for _, match := range printedCommand.FindAllStringSubmatch(text, -1) {
-		line := cmp.Or(match[2:]...)
-		if match[1] != "" {
-			// The variable may be any program, so only the name of a command counts.
-			if cmd, _, err := newCommand().Find(strings.Fields(line)); err != nil || !cmd.HasParent() {
-				continue
-			}
-		}
-		lines = append(lines, line)
+		lines = append(lines, cmp.Or(match[1:]...))
 	}
 	return lines
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
@@ -101,7 +100,7 @@ func restartNamed(cmd *cobra.Command, g *global, arg string, yes bool) error {
 	case target.Object.Kind == "Pod":
 		return restartPod(cmd, client, target.Object.Namespace, target.Object.Name)
 	case target.Application != nil && slices.Contains(appstatus.StoppedObjects(*target.Application), target.Object):
-		return fmt.Errorf(`%s is stopped; run "holdfast start %s"`, target.Object, target.WorkloadArg)
+		return fmt.Errorf("%s is stopped; run %q", target.Object, target.WorkloadCommand("start"))
 	default:
 		return restartWorkload(cmd, client, target.Object, report.Pods)
 	}
@@ -121,7 +120,7 @@ func restartApplication(cmd *cobra.Command, client *control.Client, name string)
 	if err := client.RestartApplication(cmd.Context(), name); err != nil {
 		return err
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is restarting; \"holdfast wait %[1]s%[2]s\" waits for its new pods.\n", shellword.Quote(name), rootDirFlag(cmd))
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%s is restarting; %q waits for its new pods.\n", name, suggest(cmd, "wait", name))
 	return nil
 }
 

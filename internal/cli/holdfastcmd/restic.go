@@ -88,11 +88,11 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 		for _, p := range done.Prerequisites {
 			out.Step(fmt.Sprintf("  %-34s %s", p.What, p.Where))
 		}
-		command := "holdfast restore --repository " + shellword.Quote(status.Repository) + " --password-file FILE"
+		command := shellword.Command("holdfast restore").Flag("--repository", status.Repository).Flag("--password-file", "FILE")
 		if done.HasEnvironment {
-			command += " --environment-file FILE"
+			command = command.Flag("--environment-file", "FILE")
 		}
-		out.Step("On a blank host, this restores everything else: " + command)
+		out.Step("On a blank host, this restores everything else: " + command.String())
 	}
 	if f := status.Retention.Failure; f != (offsite.Failure{}) {
 		out.Step("Warning: expired backups cannot be removed: " + withHint(f))
@@ -128,13 +128,14 @@ type repositoryFlags struct {
 	list            bool
 	partial         bool
 
-	// selectedFlags is the part of a command line that selects the same backup again, for use in hints.
-	// It is set once the backup has been found.
-	selectedFlags string
+	// opened is the repository that the restore reads, for use in hints.
+	opened *nodeconfig.Backups
+	// selectedNode is the node of the backup, once that has been found.
+	selectedNode string
 	// selectedTime is the time of that backup, as --list shows it and --at selects it.
 	selectedTime time.Time
-	// resticFlags select the same repository for restic, because snapshots have other IDs in a copy of it.
-	resticFlags string
+	// namesRepository is set if a hint must name the repository to restic, because snapshots have other IDs in a copy of it.
+	namesRepository bool
 }
 
 func (f *repositoryFlags) add(cmd *cobra.Command) {
@@ -197,10 +198,9 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 	if err != nil {
 		return err
 	}
+	flags.opened = &settings
 	// The restore of a whole node may replace the settings that name the node's repository.
-	if flags.address != "" || len(claims.Only) == 0 {
-		flags.resticFlags = resticFlagsOf(settings)
-	}
+	flags.namesRepository = flags.address != "" || len(claims.Only) == 0
 	query := catalog.Query{Node: flags.node, Claims: claims.Only, Except: claims.Except, AnyClaim: f.application != ""}
 	if cmd.Flags().Changed("at") {
 		query.At, err = catalog.ParseTime(flags.at)
@@ -219,40 +219,44 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 		return printBackupList(cmd.OutOrStdout(), entries, f.format)
 	}
 	return restore.WithRepository(ctx, g.rootDir, settings, query, newMeter(cmd.OutOrStdout()), func(source restore.Source) error {
-		node, at := source.Selected()
-		flags.selectedFlags = fmt.Sprintf(" --repository %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
-		if settings.EnvironmentFile != "" {
-			flags.selectedFlags += " --environment-file " + shellword.Quote(settings.EnvironmentFile)
-		}
-		flags.selectedFlags += fmt.Sprintf(" --node %s --at %s", node, catalog.FormatTime(at))
-		flags.selectedTime = at
+		flags.selectedNode, flags.selectedTime = source.Selected()
 		source.KeyFile = f.keyFile
 		source.Partial = flags.partial
 		return f.restore(cmd, g, source, claims)
 	})
 }
 
-// resticFlagsOf returns the flags with which "holdfast restic" opens a repository, after a space.
-func resticFlagsOf(settings nodeconfig.Backups) string {
-	flags := fmt.Sprintf(" --repo %s --password-file %s", shellword.Quote(settings.Repository), shellword.Quote(settings.PasswordFile))
-	if settings.EnvironmentFile != "" {
-		flags = " --environment-file " + shellword.Quote(settings.EnvironmentFile) + flags
+// restoreCommand returns the command that selects the same backup again.
+func (f *repositoryFlags) restoreCommand(in *instance.Instance) shellword.Line {
+	command := in.Holdfast("restore").Flag("--repository", f.opened.Repository).Flag("--password-file", f.opened.PasswordFile)
+	if file := f.opened.EnvironmentFile; file != "" {
+		command = command.Flag("--environment-file", file)
 	}
-	return flags
+	return command.Flag("--node", f.selectedNode).Flag("--at", catalog.FormatTime(f.selectedTime))
 }
 
 // copyCommand returns the command that copies files of the selected repository into the new directory DIR.
 // args are a result of [restic.CopyArgs].
-func (f *repositoryFlags) copyCommand(in *instance.Instance, args []string) string {
-	words := []string{in.Command() + " restic" + f.resticFlags}
-	for _, arg := range args {
-		words = append(words, shellword.Quote(arg))
+func (f *repositoryFlags) copyCommand(in *instance.Instance, args []string) shellword.Line {
+	command := in.Holdfast("restic")
+	if f.namesRepository {
+		if file := f.opened.EnvironmentFile; file != "" {
+			command = command.Flag("--environment-file", file)
+		}
+		command = command.Flag("--repo", f.opened.Repository).Flag("--password-file", f.opened.PasswordFile)
 	}
-	return strings.Join(append(words, "--target DIR"), " ")
+	for _, arg := range args {
+		if arg == "--include" {
+			command = command.Flag("--include")
+		} else {
+			command = command.Arg(arg)
+		}
+	}
+	return command.Flag("--target", "DIR")
 }
 
 // copyVolumeCommand is copyCommand for all files of a volume.
-func (f *repositoryFlags) copyVolumeCommand(in *instance.Instance, p archive.Part) string {
+func (f *repositoryFlags) copyVolumeCommand(in *instance.Instance, p archive.Part) shellword.Line {
 	return f.copyCommand(in, restic.CopyArgs(fmt.Sprintf("%.8s", p.ResticSnapshot), catalog.VolumePath(p.Name), true))
 }
 
@@ -263,8 +267,8 @@ func (f *repositoryFlags) withNestedHint(err error, in *instance.Instance) error
 		return err
 	}
 	return fmt.Errorf("%w\nTo copy it into a new directory: %s\n"+
-		"To see what a restore of the whole directory would replace, use --claim %s --overwrite --dry-run",
-		err, f.copyCommand(in, nested.ResticArgs), shellword.Quote(nested.Outer))
+		"To see what a restore of the whole directory would replace, use %s",
+		err, f.copyCommand(in, nested.ResticArgs), shellword.Command("").Flag("--claim", nested.Outer).Flag("--overwrite --dry-run"))
 }
 
 // printBackupList prints scheduled backups, with their times in the form of --at.

@@ -348,24 +348,24 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		out.Step("Not restored: the data of " + claimdata.Describe(claim) + ", which is excluded")
 		// The hint names this exact backup, because --latest would select a newer backup of the restored node.
 		if f.repository.isSet() {
-			out.Step(fmt.Sprintf("  To restore it later: %s restore%s --claim %s", in.Command(), f.repository.selectedFlags, shellword.Quote(claim)))
+			out.Step("  To restore it later: " + f.repository.restoreCommand(in).Flag("--claim", claim).String())
 		}
 	}
 	for _, left := range done.LeftHostPaths {
 		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Name, left.Cause))
-		out.Step(fmt.Sprintf("  To restore it: %s restore%s --claim %s --overwrite", in.Command(), f.repository.selectedFlags, shellword.Quote(left.Name)))
-		out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part))
+		out.Step("  To restore it: " + f.repository.restoreCommand(in).Flag("--claim", left.Name).Flag("--overwrite").String())
+		out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part).String())
 	}
 	if f.dryRun {
 		out.Step(f.dryRunEnd())
 		return nil
 	}
-	var restoreCommand string
+	var restoreCommand shellword.Line
 	switch {
 	case f.repository.isSet():
-		restoreCommand = in.Command() + " restore" + f.repository.selectedFlags
+		restoreCommand = f.repository.restoreCommand(in)
 	case source.File != "":
-		restoreCommand = restore.Command(in, source.File)
+		restoreCommand = in.RestoreCommand().Arg(source.File)
 	}
 	f.printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil
@@ -389,7 +389,7 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 	cfg.Overwrite = f.overwrite
 	cfg.AnyClaim = f.application != ""
 	cfg.Exclude = selection.Except
-	cfg.UndoCommand = f.undoCommand(cfg.Instance, claims)
+	cfg.UndoCommand = f.undoCommand(cfg.Instance, claims).String()
 	if f.application != "" {
 		cfg.Review = func(ctx context.Context, index archive.Index) error {
 			return f.reviewApplication(ctx, cfg, index, selection)
@@ -450,7 +450,7 @@ func stopIfStoreDamaged(cmd *cobra.Command, g *global) error {
 
 // printRestored reports the restore of a node. restoreCommand is the command that reads the same
 // backup again. It is "" if the backup was a stream.
-func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, restoreCommand string, done restore.Restored) {
+func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, restoreCommand shellword.Line, done restore.Restored) {
 	index := done.Index
 	fmt.Fprintf(out, "Node %s is restored, %s.\n", index.Node, f.origin(index))
 	if done.Aside != "" {
@@ -481,12 +481,12 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 			continue
 		}
 		when := "Once the node runs"
-		if restoreCommand == "" { // a raw device is written only from a backup that was verified first
+		if restoreCommand == (shellword.Line{}) { // a raw device is written only from a backup that was verified first
 			when = "Save the backup to a FILE. " + when
 		}
-		command := cmp.Or(restoreCommand, restore.Command(in, "FILE")) + " --claim " + shellword.Quote(claim)
+		command := cmp.Or(restoreCommand, in.RestoreCommand().Arg("FILE")).Flag("--claim", claim)
 		if f.overwrite {
-			command += " --overwrite"
+			command = command.Flag("--overwrite")
 		}
 		fmt.Fprintf(out, "The data of claim %s is on a disk, and is not restored. %s: %s\n", claim, when, command)
 	}
@@ -502,15 +502,16 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 
 // startHint returns the lines that say how to start a restored node with its configuration.
 func startHint(in *instance.Instance, start restore.Start) string {
-	const lead = "Start it with: "
-	switch {
-	case start.Unit != "" && start.Config != "":
-		return fmt.Sprintf("Set HOLDFAST_ARGS=\"--config %s\" in /etc/default/holdfast, for the backup's settings.\n%ssystemctl start %s\n", start.Config, lead, start.Unit)
-	case start.Unit != "":
-		return fmt.Sprintf("%ssystemctl start %s\n", lead, start.Unit)
-	case start.Config != "":
-		return lead + "holdfast up --detach" + in.RootDirFlag() + " --config " + shellword.Quote(start.Config) + "\n"
-	default: // Without flags, the node uses the flags of its last start.
-		return lead + "holdfast up --detach" + in.RootDirFlag() + "\n"
+	var preparation string
+	command := in.UpCommand() // Without flags, the node uses the flags of its last start.
+	if start.Config != "" {
+		command = command.Flag("--config", start.Config)
 	}
+	if start.Unit != "" {
+		command = shellword.Command("systemctl start", string(start.Unit))
+		if start.Config != "" {
+			preparation = fmt.Sprintf("Set HOLDFAST_ARGS=%q in /etc/default/holdfast, for the backup's settings.\n", shellword.Command("").Flag("--config", start.Config))
+		}
+	}
+	return fmt.Sprintf("%sStart it with: %s\n", preparation, command)
 }

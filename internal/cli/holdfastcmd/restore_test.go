@@ -13,14 +13,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 func TestCommandForDeferredClaimNamesFile(t *testing.T) {
-	for again, want := range map[string]string{
-		"holdfast restore node.tar.zst": "holdfast restore node.tar.zst --claim shop/db --overwrite",
-		"":                              "holdfast restore FILE --claim shop/db --overwrite",
+	for again, want := range map[shellword.Line]string{
+		shellword.Command("holdfast restore node.tar.zst"): "holdfast restore node.tar.zst --claim shop/db --overwrite",
+		{}: "holdfast restore FILE --claim shop/db --overwrite",
 	} {
 		var out strings.Builder
 		f := restoreFlags{overwrite: true}

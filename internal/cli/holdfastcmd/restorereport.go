@@ -94,7 +94,7 @@ func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimC
 	})
 	for _, p := range former {
 		out.Step("  The backup has the application's former " + claimdata.Describe(p.Name) + ", which is not restored.")
-		out.Step("  To copy its files into a new directory: " + f.repository.copyVolumeCommand(cfg.Instance, p))
+		out.Step("  To copy its files into a new directory: " + f.repository.copyVolumeCommand(cfg.Instance, p).String())
 	}
 	if len(former) == 0 || f.ask == nil {
 		return nil
@@ -104,7 +104,7 @@ func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimC
 
 func whyLeftOut(index archive.Index, name string) string {
 	if outer := index.Enclosing(name); outer != "" {
-		return fmt.Sprintf("%s is not backed up separately. It is inside %s, which --claim %s restores as a whole.", name, outer, shellword.Quote(outer))
+		return fmt.Sprintf("%s is not backed up separately. It is inside %s, which %s restores as a whole.", name, outer, shellword.Command("").Flag("--claim", outer))
 	}
 	for _, o := range index.Omitted {
 		if (o.Claim == name && o.Path == "") || o.Path == name {

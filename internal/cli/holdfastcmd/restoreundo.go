@@ -3,7 +3,6 @@ package holdfastcmd
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
@@ -36,17 +35,17 @@ func (f *restoreFlags) undoRestore(ctx context.Context, cfg restore.ClaimConfig,
 }
 
 // undoCommand returns the command that undoes the restore of these claims.
-func (f *restoreFlags) undoCommand(in *instance.Instance, claims []string) string {
+func (f *restoreFlags) undoCommand(in *instance.Instance, claims []string) shellword.Line {
 	if f.application != "" {
-		return in.Command() + " restore --undo --application " + shellword.Quote(f.application)
+		return in.Holdfast("restore").Flag("--undo --application", f.application)
 	}
 	return undoClaimsCommand(in, claims)
 }
 
-func undoClaimsCommand(in *instance.Instance, claims []string) string {
-	words := []string{in.Command(), "restore --undo"}
+func undoClaimsCommand(in *instance.Instance, claims []string) shellword.Line {
+	command := in.Holdfast("restore").Flag("--undo")
 	for _, claim := range claims {
-		words = append(words, "--claim", shellword.Quote(claim))
+		command = command.Flag("--claim", claim)
 	}
-	return strings.Join(words, " ")
+	return command
 }

@@ -46,7 +46,7 @@ on trial.`,
 			if len(args) == 2 {
 				var err error
 				if revision, err = strconv.Atoi(args[1]); err != nil || revision < 1 {
-					return fmt.Errorf(`revision %q: want a number that "holdfast history %s" lists`, args[1], args[0])
+					return fmt.Errorf("revision %q: want a number that %q lists", args[1], shellword.Command("holdfast history", args[0]))
 				}
 			}
 			in, err := openRunning(cmd, g)
@@ -79,8 +79,8 @@ func rollBackApplication(cmd *cobra.Command, g *global, name string, revision in
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%[1]s is returning to revision %[2]d until its files change; \"holdfast status %[1]s%[3]s\" shows the progress.\n",
-		shellword.Quote(app.Name), revision, rootDirFlag(cmd))
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%s is returning to revision %d until its files change; %q shows the progress.\n",
+		app.Name, revision, suggest(cmd, "status", app.Name))
 	return nil
 }
 
@@ -99,7 +99,7 @@ func rollBackFile(cmd *cobra.Command, in *instance.Instance, arg string) error {
 	if !rolledBack {
 		return nothingToRollBack(dir, file)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; \"holdfast status%s\" shows the progress.\n", file, rootDirFlag(cmd))
+	fmt.Fprintf(cmd.OutOrStdout(), "%s is returning to its last good version; %q shows the progress.\n", file, suggest(cmd, "status"))
 	return nil
 }
 

@@ -66,8 +66,8 @@ func Run(ctx context.Context, args []string) int {
 	}
 	if err != nil && !errors.Is(err, kubeletcmd.ErrReported) {
 		cli.PrintError(cmd.ErrOrStderr(), err)
-		if flag := rootDirFlag(executed); flag != "" && suggestsDefaultNode(err.Error(), executed.CommandPath()) {
-			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "In that command, write \"holdfast%s\" for this node.\n", flag)
+		if in := selectedNode(executed); in.Root != instance.DefaultRoot && suggestsDefaultNode(err.Error(), executed.CommandPath()) {
+			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "In that command, write %q for this node.\n", in.Holdfast())
 		}
 	}
 	return code

@@ -177,15 +177,15 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	}
 
 	// cleanupCommand is what the user must run if a second signal ends the process before it has cleaned up.
-	var cleanupCommand atomic.Pointer[string]
+	var cleanupCommand atomic.Pointer[shellword.Line]
 	run.OnCreated = func(workload manifest.Key) {
 		kind := strings.ToLower(workload.Kind)
 		run.Progress(fmt.Sprintf("%s %s/%s created", kind, workload.Namespace, workload.Name))
 		hint := deleteCommand(run.Node.RootDir, workload)
 		if run.Detach {
-			run.Progress(fmt.Sprintf("follow it with: holdfast --root-dir %s kubectl logs -f -n %s %s/%s", shellword.Quote(run.Node.RootDir), workload.Namespace, kind, workload.Name))
+			run.Progress("follow it with: " + kubectlCommand(run.Node.RootDir, "logs").Flag("-f -n", workload.Namespace).Arg(kind+"/"+workload.Name).String())
 			for _, d := range docs {
-				run.Progress("remove it with: " + deleteCommand(run.Node.RootDir, d.Key))
+				run.Progress("remove it with: " + deleteCommand(run.Node.RootDir, d.Key).String())
 			}
 		}
 		if !run.Temporary {
@@ -193,7 +193,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 		}
 	}
 	if run.Temporary {
-		cleanupCommand.Store(new("holdfast uninstall --yes --root-dir " + shellword.Quote(run.Node.RootDir)))
+		cleanupCommand.Store(new(shellword.Command("holdfast uninstall --yes").Flag("--root-dir", run.Node.RootDir)))
 	}
 
 	ctx, secondSignal, stop := f.interruptible(cmd)
@@ -212,11 +212,16 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	}
 }
 
+// kubectlCommand returns the command that runs kubectl for the node in root.
+func kubectlCommand(root string, args ...string) shellword.Line {
+	return shellword.Command("holdfast").Flag("--root-dir", root).Arg("kubectl").Arg(args...)
+}
+
 // deleteCommand returns the command that deletes an object of a node.
-func deleteCommand(root string, key manifest.Key) string {
-	line := fmt.Sprintf("holdfast --root-dir %s kubectl delete %s %s", shellword.Quote(root), strings.ToLower(key.Kind), key.Name)
+func deleteCommand(root string, key manifest.Key) shellword.Line {
+	line := kubectlCommand(root, "delete", strings.ToLower(key.Kind), key.Name)
 	if key.Namespace != "" {
-		line += " -n " + key.Namespace
+		line = line.Flag("-n", key.Namespace)
 	}
 	return line
 }

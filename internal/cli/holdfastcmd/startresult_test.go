@@ -14,7 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
+
+var defaultNode = &instance.Instance{Root: instance.DefaultRoot}
 
 func TestStartSaysWhatRuns(t *testing.T) {
 	type app = control.Application
@@ -42,7 +45,7 @@ func TestStartSaysWhatRuns(t *testing.T) {
 		if tc.onlyWeb {
 			target.Object, target.Workload = web, web
 		}
-		result, warning, err := startResult(target, tc.after, tc.unplaced, "")
+		result, warning, err := startResult(target, tc.after, tc.unplaced, defaultNode)
 		var failure string
 		if err != nil {
 			failure = err.Error()
@@ -108,7 +111,7 @@ func TestStartFindsPodsThatDoNotFit(t *testing.T) {
 
 func TestStopMentionsAWaitingEdit(t *testing.T) {
 	for state, want := range map[string]bool{appstatus.Held: true, appstatus.Checking: true, appstatus.Good: false} {
-		got := stopResult(objectname.Target{Application: &control.Application{Name: "shop", State: state}}, "")
+		got := stopResult(objectname.Target{Application: &control.Application{Name: "shop", State: state}}, defaultNode)
 		if strings.Contains(got, "An edit is waiting") != want {
 			t.Errorf("%s: got %q", state, got)
 		}
@@ -166,7 +169,7 @@ func TestStopNamesRunningJobs(t *testing.T) {
 
 func TestStopNamesStaticPods(t *testing.T) {
 	app := &control.Application{Name: "storage", StaticPods: []health.Object{health.Pod("default", "notes")}}
-	got := stopResult(objectname.Target{Application: app}, "")
+	got := stopResult(objectname.Target{Application: app}, defaultNode)
 	if want := "Pod default/notes is a static pod, so it is NOT stopped"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}

@@ -137,8 +137,8 @@ func noteRootDir(cmd *cobra.Command, in *instance.Instance, format cli.Format, p
 		return
 	}
 	omitsRootDir := func(p health.Problem) bool { return suggestsDefaultNode(p.Hint, "") }
-	if flag := in.RootDirFlag(); flag != "" && cmd.Flags().Changed("root-dir") && slices.ContainsFunc(problems, omitsRootDir) {
-		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write \"holdfast%s\" for this node.\n", flag)
+	if in.Root != instance.DefaultRoot && cmd.Flags().Changed("root-dir") && slices.ContainsFunc(problems, omitsRootDir) {
+		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write %q for this node.\n", in.Holdfast())
 	}
 }
 
@@ -159,7 +159,7 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 		return nil, err
 	}
 	for i := range report.Problems {
-		report.Problems[i].Hint = `start it with "holdfast up --detach` + in.RootDirFlag() + `"`
+		report.Problems[i].Hint = "start it with " + in.UpCommand().Quoted()
 	}
 	return report, nil
 }

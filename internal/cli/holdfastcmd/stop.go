@@ -17,8 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 func newStop(g *global) *cobra.Command {
@@ -68,7 +70,7 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			}
 			done()
 			if err == nil {
-				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), stopResult(target, rootDirFlag(cmd))+jobs)
+				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), stopResult(target, selectedNode(cmd))+jobs)
 			}
 			return err
 		},
@@ -127,7 +129,7 @@ To start the node, use "holdfast up".` + namesHelp,
 
 			name := target.Application.Name
 			if withoutData && !target.IsApplication() {
-				return fmt.Errorf(`--without-data applies to a whole application: run "holdfast start %s --without-data"`, name)
+				return fmt.Errorf("--without-data applies to a whole application: run %q", shellword.Command("holdfast start", name).Flag("--without-data"))
 			}
 
 			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to start")
@@ -155,7 +157,7 @@ To start the node, use "holdfast up".` + namesHelp,
 				return fmt.Errorf(`the node has accepted the start of %s, but its outcome is unknown; see "holdfast status": %w`, name, err)
 			}
 
-			result, warning, err := startResult(target, after, len(unplaced) > 0, rootDirFlag(cmd))
+			result, warning, err := startResult(target, after, len(unplaced) > 0, selectedNode(cmd))
 			if err != nil {
 				return err
 			}
@@ -189,26 +191,26 @@ func checkStoppable(t objectname.Target, command string) error {
 	case t.IsApplication():
 		return nil
 	case kind == "Job":
-		return fmt.Errorf(`%s runs once, to its end, so it is neither stopped nor started; "holdfast logs %s" shows its output`, t.Workload, t.WorkloadArg)
+		return fmt.Errorf("%s runs once, to its end, so it is neither stopped nor started; %q shows its output", t.Workload, t.WorkloadCommand("logs"))
 	case t.Application == nil && (kind == "Deployment" || kind == "StatefulSet"):
-		replicas := map[string]int{"stop": 0, "start": 1}[command]
-		return fmt.Errorf(`%s belongs to no application, so the node has no file to start it from: run "holdfast kubectl scale %s -n %s --replicas=%d"`,
-			t.Workload, objectname.Of(t.Workload), t.Workload.Namespace, replicas)
+		replicas := map[string]string{"stop": "0", "start": "1"}[command]
+		return fmt.Errorf("%s belongs to no application, so the node has no file to start it from: run %q",
+			t.Workload, shellword.Command("holdfast kubectl scale", objectname.Of(t.Workload)).Flag("-n", t.Workload.Namespace).Flag("--replicas=", replicas))
 	case t.Application == nil:
 		return fmt.Errorf("%s belongs to no application: if a manifest defines it, remove it from that file; otherwise delete it with kubectl", t.Workload)
 	case t.Object != t.Workload:
-		return fmt.Errorf(`%s is one pod of %s, which starts and replaces its pods: run "holdfast %s %s"`, t.Object, t.Workload, command, t.WorkloadArg)
+		return fmt.Errorf("%s is one pod of %s, which starts and replaces its pods: run %q", t.Object, t.Workload, t.WorkloadCommand(command))
 	default:
 		return nil
 	}
 }
 
 // stopResult describes a stop that has succeeded. The target's application is as it was before.
-func stopResult(t objectname.Target, rootDirFlag string) string {
+func stopResult(t objectname.Target, in *instance.Instance) string {
 	app := t.Application.Name
-	result := fmt.Sprintf(`%[1]s is stopped until "holdfast start %[1]s%[2]s".`, app, rootDirFlag)
+	result := fmt.Sprintf("%s is stopped until %q.", app, in.WithRootDir(shellword.Command("holdfast start", app)))
 	if !t.IsApplication() {
-		result = fmt.Sprintf(`%s is stopped until "holdfast start %s%s".`, t.Object, t.WorkloadArg, rootDirFlag)
+		result = fmt.Sprintf("%s is stopped until %q.", t.Object, in.WithRootDir(t.WorkloadCommand("start")))
 		if running, _ := otherWorkloads(t); len(running) > 0 {
 			result += fmt.Sprintf("\nThe rest of %s keeps running, but is paused until then, so its edits wait.", app)
 		}
@@ -217,7 +219,7 @@ func stopResult(t objectname.Target, rootDirFlag string) string {
 		result += fmt.Sprintf("\n%s is a static pod, so it is NOT stopped. To stop it, remove it from its file.", pod)
 	}
 	if state := t.Application.State; (state == appstatus.Held || state == appstatus.Checking) && !t.Application.AwaitsData {
-		result += fmt.Sprintf("\nAn edit is waiting, and the start may apply it. If it moves data, finish the copy first; see \"holdfast status %s%s\".", app, rootDirFlag)
+		result += fmt.Sprintf("\nAn edit is waiting, and the start may apply it. If it moves data, finish the copy first; see %q.", in.WithRootDir(shellword.Command("holdfast status", app)))
 	}
 	return result
 }
@@ -312,9 +314,9 @@ func awaitsFirstPod(r *control.Report, workload health.Object) bool {
 
 // startResult is stopResult for a start. after is the application as awaitStart returns it. The error says why
 // nothing starts.
-func startResult(t objectname.Target, after control.Application, hasUnplacedPod bool, rootDirFlag string) (result, warning string, err error) {
+func startResult(t objectname.Target, after control.Application, hasUnplacedPod bool, in *instance.Instance) (result, warning string, err error) {
 	app := t.Application.Name
-	command := func(verb string) string { return fmt.Sprintf(`"holdfast %s %s%s"`, verb, app, rootDirFlag) }
+	command := func(verb string) string { return in.WithRootDir(shellword.Command("holdfast", verb, app)).Quoted() }
 	subject := app
 	var stopped []string
 	if !t.IsApplication() {

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // rejectUnknownCommand is [cli.NoCommand], and also knows the commands of Docker and kubectl.
@@ -44,7 +45,7 @@ func equivalentOf(command string) string {
 	case "stats":
 		return `"holdfast top pods -A" shows what pods use, and "holdfast status" their state`
 	case "get", "describe", "cp", "port-forward":
-		return fmt.Sprintf(`use "holdfast kubectl %s"`, command)
+		return "use " + shellword.Command("holdfast kubectl", command).Quoted()
 	default:
 		return ""
 	}

@@ -7,12 +7,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 func newPause(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).PauseApplication, `%[1]s is paused: the node leaves its objects as they are until "holdfast resume %[1]s%[2]s".`, &cobra.Command{
+	result := func(cmd *cobra.Command, app string) string {
+		return fmt.Sprintf("%s is paused: the node leaves its objects as they are until %q.", app, suggest(cmd, "resume", app))
+	}
+	return switchCommand(g, (*control.Client).PauseApplication, result, &cobra.Command{
 		Use:   "pause APP",
 		Short: "Leave an application's objects alone, for a repair with kubectl",
 		Long: `Stops the node from applying, reverting, pruning and rolling back the objects of
@@ -25,7 +27,8 @@ a reboot, until "holdfast resume".`,
 }
 
 func newResume(g *global) *cobra.Command {
-	return switchCommand(g, (*control.Client).ResumeApplication, `%[1]s follows its files again.`, &cobra.Command{
+	result := func(_ *cobra.Command, app string) string { return app + " follows its files again." }
+	return switchCommand(g, (*control.Client).ResumeApplication, result, &cobra.Command{
 		Use:   "resume APP",
 		Short: "Apply a paused application's files again",
 		Long: `Ends a pause. The node applies the edits that were made meanwhile, and reverts
@@ -36,9 +39,8 @@ workloads that kubectl has set.`,
 	})
 }
 
-// switchCommand completes a command that sends one request about an application. result is the format of
-// its output, whose arguments are the application's name and [rootDirFlag].
-func switchCommand(g *global, request func(*control.Client, context.Context, string) error, result string, cmd *cobra.Command) *cobra.Command {
+// switchCommand completes a command that sends one request about an application. result returns its output.
+func switchCommand(g *global, request func(*control.Client, context.Context, string) error, result func(cmd *cobra.Command, app string) string, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = applicationArgs(1)
 	cmd.ValidArgsFunction = g.completeApplication
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -53,7 +55,7 @@ func switchCommand(g *global, request func(*control.Client, context.Context, str
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), result+"\n", shellword.Quote(app.Name), rootDirFlag(cmd))
+		fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), result(cmd, app.Name))
 		return nil
 	}
 	return cmd

@@ -186,11 +186,11 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upflags.Flags) error 
 
 // printWelcome prints the ready message and suggests next steps.
 func printWelcome(w io.Writer, in *instance.Instance, cfg nodeconfig.Config, took time.Duration) {
-	flag := in.RootDirFlag()
 	exe, _ := os.Executable() // without it the hints are generic
+	holdfast := shellword.Command("", commandName(exe))
 	var example string
 	if !hasManifests(cfg) {
-		example = fmt.Sprintf("  cp %s %s\n", firstExample(exe), shellword.Quote(cfg.ManifestDir))
+		example = fmt.Sprintf("  %s\n", shellword.Command("cp", firstExample(exe), cfg.ManifestDir))
 	}
 	fmt.Fprintf(w, `
 The node is ready, after %.1f s.
@@ -199,11 +199,12 @@ The node is ready, after %.1f s.
   Kubeconfig      %s
 
 Try:
-%s  %s%s kubectl get pods -A
-  %s status%s
+%s  %s
+  %s
 
-`, took.Seconds(), cfg.ManifestDir, in.Kubeconfig(), example, commandName(exe), flag, commandName(exe), flag)
+`, took.Seconds(), cfg.ManifestDir, in.Kubeconfig(), example,
+		in.WithRootDir(holdfast).Arg("kubectl", "get", "pods").Flag("-A"), in.WithRootDir(holdfast.Arg("status")))
 	if !shutdownunit.Available() && !supervisor.HasInit() {
-		fmt.Fprintf(w, "This host does not run systemd. Stop the pods before you shut it down:\n  %s down%s\n\n", commandName(exe), flag)
+		fmt.Fprintf(w, "This host does not run systemd. Stop the pods before you shut it down:\n  %s\n\n", in.WithRootDir(holdfast.Arg("down")))
 	}
 }

@@ -73,7 +73,7 @@ are still updated, and the exit code is 1.`,
 				for _, image := range moved {
 					if image.Skipped {
 						skipped = true
-						fmt.Fprintf(notes, "Skipping the newest %s, which was rolled back; \"holdfast update %s%s\" tries it again.\n", image.Image, app.Name, rootDirFlag(cmd))
+						fmt.Fprintf(notes, "Skipping the newest %s, which was rolled back; %q tries it again.\n", image.Image, suggest(cmd, "update", app.Name))
 						continue
 					}
 					updates = append(updates, nodeview.Update{Application: app.Name, ImageUpdate: image})
@@ -87,7 +87,7 @@ are still updated, and the exit code is 1.`,
 			case len(updates) == 0 && len(errs) == 0 && !skipped:
 				fmt.Fprintln(notes, "No tag has moved.")
 			case len(updates) > 0 && !dryRun:
-				fmt.Fprintf(notes, "The update has begun; \"holdfast wait%s\" waits for the outcome.\n", rootDirFlag(cmd))
+				fmt.Fprintf(notes, "The update has begun; %q waits for the outcome.\n", suggest(cmd, "wait"))
 			}
 			// An error names its application, unless the cause is the node's.
 			return errors.Join(slices.CompactFunc(errs, func(a, b error) bool { return a.Error() == b.Error() })...)

@@ -108,7 +108,7 @@ space to keep it, the command says so first, and asks on a terminal.`,
 			}
 			ctx, stop := interruptible(cmd)
 			defer stop()
-			cfg := restore.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: in.Command() + " restore --undo --claim " + claim, Progress: progress}
+			cfg := restore.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: undoClaimsCommand(in, []string{claim}).String(), Progress: progress}
 			if !yes {
 				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), readsStdin)
 			}

@@ -87,13 +87,13 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 	}
 	field("Volumes", slices.Concat(app.Claims, app.HostPaths)...)
 	if app.Stopped {
-		field("Stopped", `until "holdfast start `+shellword.Quote(app.Name)+`"`)
+		field("Stopped", "until "+shellword.Command("holdfast start", app.Name).Quoted())
 	}
 	for _, workload := range app.StoppedWorkloads {
-		field("Stopped", workload.String()+`, until "holdfast start `+shellword.Quote(app.Name)+`"`)
+		field("Stopped", workload.String()+", until "+shellword.Command("holdfast start", app.Name).Quoted())
 	}
 	if app.State == appstatus.Paused && app.Message == "" && len(app.StoppedWorkloads) == 0 { // With a message, it is being stopped.
-		field("Paused", `until "holdfast resume `+shellword.Quote(app.Name)+`"`)
+		field("Paused", "until "+shellword.Command("holdfast resume", app.Name).Quoted())
 	}
 	printMerges(w, []control.Application{app}, now.Add(-mergeNotice), width, now)
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -196,7 +197,7 @@ func onlyPod(objects []health.Object, arg string) (health.Object, bool) {
 
 func (x *Index) target(o health.Object) Target {
 	workload := cmp.Or(x.workloads[o], o)
-	return Target{Object: o, Workload: workload, WorkloadArg: x.argument(workload), Application: x.applicationOf(workload)}
+	return Target{Object: o, Workload: workload, workloadArg: x.argumentFor(workload), Application: x.applicationOf(workload)}
 }
 
 func (x *Index) applicationOf(workload health.Object) *control.Application {
@@ -207,25 +208,40 @@ func (x *Index) applicationOf(workload health.Object) *control.Application {
 	return &x.applications[i]
 }
 
-// argument returns an argument that names only o. It avoids the flag -n, which not every command has.
-func (x *Index) argument(o health.Object) string {
+// An argument names one object on a command line.
+type argument struct {
+	name      string
+	namespace string // the value of the flag -n, if the name alone is ambiguous
+}
+
+// appendTo returns a command with the argument.
+func (a argument) appendTo(command shellword.Line) shellword.Line {
+	command = command.Arg(a.name)
+	if a.namespace != "" {
+		command = command.Flag("-n", a.namespace)
+	}
+	return command
+}
+
+// argumentFor returns an argument that names only o. It avoids the flag -n, which not every command has.
+func (x *Index) argumentFor(o health.Object) argument {
 	candidates := []string{Of(o), o.Namespace + "/" + o.Name}
 	if app := x.applicationOf(o); app != nil {
 		candidates = slices.Insert(candidates, 0, app.Name+"/"+o.Name)
 	}
 	for _, arg := range candidates {
 		if !NamesApplication(arg) && slices.Equal(x.find(arg, ""), []health.Object{o}) {
-			return arg
+			return argument{name: arg}
 		}
 	}
-	return Of(o) + " -n " + o.Namespace
+	return argument{name: Of(o), namespace: o.Namespace}
 }
 
 // alternatives returns the arguments that select each of the objects.
 func (x *Index) alternatives(objects []health.Object) string {
 	var names []string
 	for _, o := range objects {
-		names = append(names, x.argument(o))
+		names = append(names, x.argumentFor(o).appendTo(shellword.Line{}).String())
 	}
 	slices.Sort(names)
 	return strings.Join(names, " or ")

@@ -66,11 +66,12 @@ func TestResolve(t *testing.T) {
 		if !strings.HasPrefix(got, want) {
 			t.Errorf("%s: got %q, want %q", args, got, want)
 		}
-		if target.WorkloadArg == "" {
+		if target.IsApplication() {
 			continue
 		}
-		if again, err := resolve(target.WorkloadArg); err != nil || again.Object != target.Workload {
-			t.Errorf("%s: the suggestion %q names %v (%v), want %v", args, target.WorkloadArg, again.Object, err, target.Workload)
+		suggestion := strings.TrimPrefix(target.WorkloadCommand("logs").String(), "holdfast logs ")
+		if again, err := resolve(suggestion); err != nil || again.Object != target.Workload {
+			t.Errorf("%s: the suggestion %q names %v (%v), want %v", args, suggestion, again.Object, err, target.Workload)
 		}
 	}
 }

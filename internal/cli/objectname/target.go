@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -15,8 +16,13 @@ type Target struct {
 	Application *control.Application
 	// Workload is the object itself, or the workload of a pod that has one. It is zero for an application.
 	Workload health.Object
-	// WorkloadArg names Workload in a suggested command.
-	WorkloadArg string
+
+	workloadArg argument
+}
+
+// WorkloadCommand returns the command of holdfast, such as "start", that acts on Workload.
+func (t Target) WorkloadCommand(name string) shellword.Line {
+	return t.workloadArg.appendTo(shellword.Command("holdfast", name))
 }
 
 // IsApplication reports whether the argument names a whole application.
@@ -44,6 +50,6 @@ func (t Target) Whole(command string) (control.Application, error) {
 	if err != nil || t.IsApplication() || slices.Equal(app.Workloads, []health.Object{t.Object}) {
 		return app, err
 	}
-	return control.Application{}, fmt.Errorf(`%[1]s is only part of the application %[2]q, and %[3]s acts on all of it: run "holdfast %[3]s %[2]s"`,
-		t.Object, app.Name, command)
+	return control.Application{}, fmt.Errorf("%s is only part of the application %q, and %s acts on all of it: run %q",
+		t.Object, app.Name, command, shellword.Command("holdfast", command, app.Name))
 }

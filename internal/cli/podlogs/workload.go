@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -71,7 +72,7 @@ func Find(ctx context.Context, client kubernetes.Interface, scope objectname.Sco
 	case err != nil:
 		return nil, err
 	case lacksPods(found):
-		return nil, fmt.Errorf(`application %[1]s %[2]w, because it has no workloads: see "holdfast status %[1]s"`, found.Object.Name, ErrNoPods)
+		return nil, fmt.Errorf("application %s %w, because it has no workloads: see %q", found.Object.Name, ErrNoPods, shellword.Command("holdfast status", found.Object.Name))
 	case found.IsApplication() && slices.Contains(found.Application.Workloads, job):
 		// A script that follows a Job's logs waits for their end, and those of its application may have none.
 		return &Workload{client: client, namespace: job.Namespace, objects: []health.Object{job}}, nil

@@ -46,7 +46,7 @@ type options struct {
 // be passed through [goflags.Normalize].
 func New(name string) *cobra.Command {
 	o := &options{}
-	inPod := lifecycle.CommandInPod("", "")
+	inPod := lifecycle.CommandInPod("", "").String()
 	cmd := &cobra.Command{
 		Use:   name[strings.LastIndex(name, " ")+1:],
 		Short: "Offer this node's disks as PersistentVolumes, and wipe them after use",
@@ -104,14 +104,15 @@ program's name there is /local-provisioner.`,
 }
 
 // commandLine returns the words with which an operator sends a command to this process, which was invoked as name.
-func (o *options) commandLine(name string) string {
+func (o *options) commandLine(name string) shellword.Line {
+	command := shellword.Command("", strings.Fields(name)...)
 	if name == lifecycle.ImageProgram {
-		name = lifecycle.CommandInPod(o.Namespace, o.PodName)
+		command = lifecycle.CommandInPod(o.Namespace, o.PodName)
 	}
 	if o.control.Socket != defaultSocket {
-		name += " --control-socket=" + shellword.Quote(o.control.Socket)
+		command = command.Flag("--control-socket=", o.control.Socket)
 	}
-	return name
+	return command
 }
 
 func (o *options) validate() error {

@@ -11,7 +11,7 @@ func TestCommandLine(t *testing.T) {
 	} {
 		var o options
 		o.Namespace, o.PodName, o.control.Socket = test.namespace, test.pod, test.socket
-		if got := o.commandLine(test.name); got != test.want {
+		if got := o.commandLine(test.name).String(); got != test.want {
 			t.Errorf("got %q, want %q", got, test.want)
 		}
 	}

@@ -24,7 +24,7 @@ func (h *host) withReplaced(ctx context.Context, rows []DiskRow, in *instance.In
 		status := lifecycle.Status{State: lifecycle.StateFailed, Reason: "cannot list the data that restores have replaced: " + err.Error()}
 		return append(rows, DiskRow{Name: "trash", Status: status})
 	}
-	return append(rows, replacedRows(list, rows, in.Command(), time.Now())...)
+	return append(rows, replacedRows(list, rows, in.Holdfast(), time.Now())...)
 }
 
 func (h *host) listReplaced(ctx context.Context, in *instance.Instance) ([]claimdata.Replaced, error) {
@@ -40,7 +40,7 @@ func (h *host) listReplaced(ctx context.Context, in *instance.Instance) ([]claim
 }
 
 // replacedRows describes replaced data. others are the other rows, and command runs holdfast for the node.
-func replacedRows(list []claimdata.Replaced, others []DiskRow, command string, now time.Time) (rows []DiskRow) {
+func replacedRows(list []claimdata.Replaced, others []DiskRow, command shellword.Line, now time.Time) (rows []DiskRow) {
 	for _, r := range list {
 		reason := fmt.Sprintf("replaced at %s, and retained until about %s", r.Time.Format(time.DateTime), now.Add(r.Left).Format("2006-01-02 15:04"))
 		if r.Dir == "" {
@@ -52,7 +52,7 @@ func replacedRows(list []claimdata.Replaced, others []DiskRow, command string, n
 		}
 		status := lifecycle.Status{Path: r.Dir, Owner: r.Claim, State: lifecycle.StateTrash, Reason: reason}
 		if r.CanBeUndone {
-			status.Hint = fmt.Sprintf(`"%s restore --undo --claim %s" undoes its last restore`, command, shellword.Quote(r.Claim))
+			status.Hint = fmt.Sprintf("%q undoes its last restore", command.Arg("restore").Flag("--undo --claim", r.Claim))
 		}
 		rows = append(rows, DiskRow{Name: r.Name, Status: status, Replaced: true})
 	}

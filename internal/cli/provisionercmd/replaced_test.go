@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
@@ -14,7 +15,7 @@ func TestReplacedRows(t *testing.T) {
 		{Name: "mounted", Claim: "/mnt/disk", Dir: "/mnt/disk/.holdfast-trash/mounted", CanBeUndone: true},
 		{Name: "unmounted", Claim: "shop/db", Device: "/dev/sdb"},
 		{Name: "wiped", Claim: "shop/deleted", Device: "/dev/sdb"},
-	}, []DiskRow{{Device: "/dev/sdb", Status: lifecycle.Status{Claim: "shop/db"}}}, "holdfast", time.Now())
+	}, []DiskRow{{Device: "/dev/sdb", Status: lifecycle.Status{Claim: "shop/db"}}}, shellword.Command("holdfast"), time.Now())
 	if len(rows) != 2 {
 		t.Fatalf("got %+v, want no row for the disk that has left its claim", rows)
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // whyUnavailable explains a 503 from the aggregator, the part of the API server that forwards requests
@@ -23,12 +25,12 @@ func (s *Source) whyUnavailable(ctx context.Context) string {
 			switch {
 			case c.Reason == "EndpointsNotFound", c.Reason == "MissingEndpoints":
 				return "no pod of the metrics server is ready; a new one becomes ready after its first scrapes, " +
-					`and "kubectl get pods --namespace ` + service.Spec.Service.Namespace + `" shows whether it runs`
+					"and " + shellword.Command("kubectl get pods").Flag("--namespace", service.Spec.Service.Namespace).Quoted() + " shows whether it runs"
 			case c.Reason == "FailedDiscoveryCheck" && strings.HasSuffix(c.Message, ": 401"):
 				return "the metrics server rejects the certificate of the API server's front proxy; see its log, and check that " +
 					"kube-apiserver's --proxy-client-cert-file is valid for --requestheader-client-ca-file and --requestheader-allowed-names"
 			}
 		}
 	}
-	return `the metrics server is down or not ready, see "kubectl describe apiservice ` + name + `"`
+	return "the metrics server is down or not ready, see " + shellword.Command("kubectl describe apiservice", name).Quoted()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // The errors of LoadKubeconfig, for errors.Is.
@@ -42,7 +43,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 		return nil, "", fmt.Errorf("kubeconfig: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		note = fmt.Sprintf("%s (mode %04o) contains or refers to credentials and is readable by other users: chmod 600 %s", path, info.Mode().Perm(), path)
+		note = fmt.Sprintf("%s (mode %04o) contains or refers to credentials and is readable by other users: %s", path, info.Mode().Perm(), shellword.Command("chmod 600", path))
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil, "", fmt.Errorf("kubeconfig %s is empty: %w", path, ErrNoKubeconfig)
@@ -77,14 +78,17 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 func check(path string, config *clientcmdapi.Config) error {
 	current, ok := config.Contexts[config.CurrentContext]
 	if config.CurrentContext == "" || !ok {
-		return fmt.Errorf("kubeconfig %s: its current-context is %q, which it does not define: kubectl config use-context NAME --kubeconfig %s", path, config.CurrentContext, path)
+		return fmt.Errorf("kubeconfig %s: its current-context is %q, which it does not define: %s",
+			path, config.CurrentContext, shellword.Command("kubectl config use-context NAME").Flag("--kubeconfig", path))
 	}
 	cluster, ok := config.Clusters[current.Cluster]
 	if !ok {
-		return fmt.Errorf("kubeconfig %s: its current context names the cluster %q, which it does not define: kubectl config set-cluster %[2]s --kubeconfig %[1]s …", path, current.Cluster)
+		return fmt.Errorf("kubeconfig %s: its current context names the cluster %q, which it does not define: %s …",
+			path, current.Cluster, shellword.Command("kubectl config set-cluster", current.Cluster).Flag("--kubeconfig", path))
 	}
 	if current.AuthInfo != "" && config.AuthInfos[current.AuthInfo] == nil {
-		return fmt.Errorf("kubeconfig %s: its current context names the user %q, which it does not define: kubectl config set-credentials %[2]s --kubeconfig %[1]s …", path, current.AuthInfo)
+		return fmt.Errorf("kubeconfig %s: its current context names the user %q, which it does not define: %s …",
+			path, current.AuthInfo, shellword.Command("kubectl config set-credentials", current.AuthInfo).Flag("--kubeconfig", path))
 	}
 
 	user := config.AuthInfos[current.AuthInfo]

@@ -23,6 +23,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // approvalWarningDelay is how long a request may be pending before a warning is logged. A
@@ -54,7 +55,8 @@ func (r *rejection) Error() string {
 	if r.kind == certificatesv1.CertificateFailed {
 		verb = "failed"
 	}
-	return fmt.Sprintf("CertificateSigningRequest %s %s (reason %q, message %q): see kubectl describe certificatesigningrequest %[1]s", r.request, verb, r.reason, r.message)
+	return fmt.Sprintf("CertificateSigningRequest %s %s (reason %q, message %q): see %s",
+		r.request, verb, r.reason, r.message, shellword.Command("kubectl describe certificatesigningrequest", r.request))
 }
 
 // obtain requests a certificate and switches to it. It waits for approval without a timeout, unless the
@@ -207,13 +209,14 @@ func parseLeaf(data []byte) (*x509.Certificate, error) {
 // command that approves it.
 func (m *manager) await(ctx context.Context, client kubeapi.CertificateSigningRequests, name string) ([]byte, error) {
 	warn := time.AfterFunc(approvalWarningDelay, func() {
-		waiting := fmt.Errorf("the %s waits for approval: kubectl certificate approve %s", m.what, name)
+		approve := shellword.Command("kubectl certificate approve", name)
+		waiting := fmt.Errorf("the %s waits for approval: %s", m.what, approve)
 		m.mu.Lock()
 		changed := m.lastErr == nil || m.lastErr.Error() != waiting.Error()
 		m.lastErr = waiting
 		m.mu.Unlock()
 		if changed {
-			m.log.Warn("a certificate request waits for approval", "object", name, "command", "kubectl certificate approve "+name)
+			m.log.Warn("a certificate request waits for approval", "object", name, "command", approve.String())
 		}
 	})
 	defer warn.Stop()

@@ -78,11 +78,11 @@ func (n Network) flows() []flow {
 func (f flow) rule() string {
 	switch {
 	case f.in == f.bridge:
-		return `iifname "hf-*" accept`
+		return "iifname hf-* accept"
 	case f.established:
-		return `oifname "hf-*" ct state established,related accept`
+		return "oifname hf-* ct state established,related accept"
 	case f.dnat:
-		return `oifname "hf-*" ct status dnat accept`
+		return "oifname hf-* ct status dnat accept"
 	}
-	return `oifname "hf-*" accept`
+	return "oifname hf-* accept"
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
@@ -124,13 +125,13 @@ func (b Block) String() string {
 func (b Block) Remedy() string {
 	const persist = ", and add the same to the firewall's configuration"
 	if c := b.Chain; c.command != "" {
-		return fmt.Sprintf(`run "%s -I %s %s"`, c.command, c.Name, b.Rules[0]) + persist
+		return "run " + shellword.Command("", string(c.command)).Flag("-I", c.Name).Flag(iptablesRule).Quoted() + persist
 	}
 	var commands []string
 	for _, rule := range b.Rules {
 		commands = append(commands, "insert rule "+b.Chain.String()+" "+rule)
 	}
-	return "run nft '" + strings.Join(commands, "; ") + "'" + persist
+	return "run " + shellword.Command("nft", strings.Join(commands, "; ")).Quoted() + persist
 }
 
 // Check returns the chains that certainly drop traffic of the network. A rule that names the bridge

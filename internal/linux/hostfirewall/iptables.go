@@ -10,6 +10,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
+// iptablesRule accepts what the host sends to the pods of any node.
+const iptablesRule = "-o hf-+ -j ACCEPT"
+
 // checkIPTables evaluates the OUTPUT chain of either iptables backend. In INPUT and FORWARD,
 // Holdfast's own chains accept the pods' traffic.
 func checkIPTables(ctx context.Context, network Network) []Block {
@@ -32,7 +35,7 @@ func checkIPTables(ctx context.Context, network Network) []Block {
 			command:        command,
 		}
 		if b := translate(filter).block(c, network.flows()); len(b.Traffic) > 0 {
-			b.Rules = []string{"-o hf-+ -j ACCEPT"}
+			b.Rules = []string{iptablesRule}
 			blocks = append(blocks, b)
 		}
 	}

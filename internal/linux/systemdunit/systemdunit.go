@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Unit is the name of a service of the system's manager, such as "holdfast.service".
@@ -140,7 +142,7 @@ func (u Unit) has(ctx context.Context, property, value string) bool {
 func (u Unit) systemctl(ctx context.Context, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, "systemctl", append(args, "--", string(u))...).CombinedOutput()
 	if err != nil {
-		return "", fmt.Errorf("systemctl %s %s: %w: %s", args[0], u, err, bytes.TrimSpace(out))
+		return "", fmt.Errorf("%s: %w: %s", shellword.Command("systemctl", args[0], string(u)), err, bytes.TrimSpace(out))
 	}
 	return string(out), nil
 }

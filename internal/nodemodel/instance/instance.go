@@ -90,7 +90,7 @@ func Open(root string) (*Instance, error) {
 	path := filepath.Join(root, IdentityFile)
 	r, err := statefile.Load[record](path, formatVersion)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w (start one with \"holdfast up --root-dir %s\")", root, ErrNone, root)
+		return nil, fmt.Errorf("%s: %w (start one with %q)", root, ErrNone, shellword.Command("holdfast up").Flag("--root-dir", root))
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, errNeedsRoot(root)
@@ -166,6 +166,26 @@ func (in *Instance) WithRootDir(command shellword.Line) shellword.Line {
 		return command
 	}
 	return command.Flag("--root-dir", in.Root)
+}
+
+// UpCommand returns the command that starts this instance's node in the background.
+func (in *Instance) UpCommand() shellword.Line {
+	return in.WithRootDir(shellword.Command("holdfast up --detach"))
+}
+
+// DownCommand returns the command that stops this instance's node.
+func (in *Instance) DownCommand() shellword.Line {
+	return in.WithRootDir(shellword.Command("holdfast down"))
+}
+
+// RestartCommand returns the command that replaces this instance's agent.
+func (in *Instance) RestartCommand() shellword.Line {
+	return in.WithRootDir(shellword.Command("holdfast restart"))
+}
+
+// RestoreCommand returns the command that restores this instance, without the backup's name.
+func (in *Instance) RestoreCommand() shellword.Line {
+	return in.WithRootDir(shellword.Command("holdfast restore"))
 }
 
 // Command returns the shell words that run holdfast for this instance.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // ErrRunning is returned by Lock when another process runs the instance.
@@ -27,7 +28,7 @@ func (in *Instance) Lock() (release func() error, err error) {
 		if err := in.CheckLocal(); err != nil {
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.lockOwner(), in.Root)
+		return nil, fmt.Errorf("%s: %w as process %s (see %q)", in.Root, ErrRunning, in.lockOwner(), shellword.Command("holdfast status").Flag("--root-dir", in.Root))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the instance: %w", err)

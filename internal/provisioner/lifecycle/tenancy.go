@@ -37,7 +37,7 @@ type Node struct {
 	// New indicates that the node never ran Holdfast 0.2.0, whose PVs have no [localpv.AnnNodeID].
 	New bool
 	// Command is the command line that runs a command of this provisioner in a cluster. It may be empty.
-	Command string
+	Command shellword.Line
 }
 
 // ImageProgram is the provisioner's path in its container image.
@@ -45,20 +45,20 @@ const ImageProgram = "/local-provisioner"
 
 // CommandInPod returns the command line that runs the provisioner in its pod. If the pod is not known, it has a
 // placeholder for the name.
-func CommandInPod(namespace, pod string) string {
-	target := cmp.Or(pod, "POD")
+func CommandInPod(namespace, pod string) shellword.Line {
+	command := shellword.Command("kubectl exec -it")
 	if namespace != "" {
-		target = "-n " + namespace + " " + target
+		command = command.Flag("-n", namespace)
 	}
-	return "kubectl exec -it " + target + " -- " + ImageProgram
+	return command.Arg(cmp.Or(pod, "POD")).Flag("--", ImageProgram)
 }
 
-// VolumeCommand returns the words with which the operator's commands for volumes begin.
-func (n Node) VolumeCommand() string {
+// VolumeCommand returns one of the operator's commands for volumes, such as "wipe".
+func (n Node) VolumeCommand(args ...string) shellword.Line {
 	if n.Standalone {
-		return "holdfast disks"
+		return shellword.Command("holdfast disks", args...)
 	}
-	return cmp.Or(n.Command, CommandInPod("", ""))
+	return cmp.Or(n.Command, CommandInPod("", "")).Arg(args...)
 }
 
 // Foreign reports whether pv was created by another standalone node.
@@ -124,7 +124,7 @@ func (n Node) wipeHint(path string) string {
 	if n.Standalone {
 		return "if you no longer need the data, wipe the volume"
 	}
-	return fmt.Sprintf(`to erase the data, run "%s wipe %s"`, n.VolumeCommand(), shellword.Quote(path))
+	return fmt.Sprintf("to erase the data, run %q", n.VolumeCommand("wipe", path))
 }
 
 // RetainedHint says how a claim gets the data of t, which pv retains after its release.
@@ -134,11 +134,11 @@ func (n Node) RetainedHint(pv *v1.PersistentVolume, t Tenant) string {
 
 // DeleteRetainedHint says how to free the data of a released PV whose reclaim policy is Retain.
 func (n Node) DeleteRetainedHint(pv *v1.PersistentVolume) string {
-	kubectl := "kubectl"
+	kubectl := shellword.Command("kubectl")
 	if n.Standalone {
-		kubectl = "holdfast kubectl"
+		kubectl = shellword.Command("holdfast kubectl")
 	}
-	return fmt.Sprintf(`run "%s delete pv %s", which erases nothing`, kubectl, pv.Name)
+	return fmt.Sprintf("run %q, which erases nothing", kubectl.Arg("delete", "pv", pv.Name))
 }
 
 func annotatedClaim(t Tenant) string {
@@ -224,15 +224,15 @@ func (n Node) CheckOrigin(pv *v1.PersistentVolume) *StaleError {
 	}
 	return &StaleError{
 		Cause: "was copied from another node, which may still use its volume",
-		Hint: fmt.Sprintf(`%s; or, if that node is gone, keep the volume with "holdfast kubectl annotate --overwrite pv %s %s=%s"`,
-			n.UnbindHint(pv), pv.Name, localpv.AnnNodeID, n.ID),
+		Hint: fmt.Sprintf("%s; or, if that node is gone, keep the volume with %q",
+			n.UnbindHint(pv), shellword.Command("holdfast kubectl annotate --overwrite pv", pv.Name, localpv.AnnNodeID+"="+n.ID)),
 	}
 }
 
 // UnbindHint says how to get rid of a PV that has no data of its own, and of its claim.
 func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
 	if n.Standalone {
-		return fmt.Sprintf(`run "holdfast disks unbind %s" to delete the PersistentVolume and replace its claim, which erases nothing`, pv.Name)
+		return fmt.Sprintf("run %q to delete the PersistentVolume and replace its claim, which erases nothing", shellword.Command("holdfast disks unbind", pv.Name))
 	}
 	return "delete the claim, if it exists, and then the PersistentVolume, which erases nothing"
 }

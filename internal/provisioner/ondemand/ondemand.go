@@ -30,6 +30,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -58,7 +59,7 @@ type Config struct {
 	// CSIStorageCapacity objects, so that they are deleted with it. Default: the Node owns them.
 	PodName, PodUID string
 	// Command is optional; see [lifecycle.Node].
-	Command string
+	Command shellword.Line
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use.
 	PodsDir string
 	// CheckHostDir, if not nil, returns an error if mountDir is no longer the host's hostDir. Such a pool is not used.

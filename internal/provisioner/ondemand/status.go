@@ -11,6 +11,7 @@ import (
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -92,8 +93,8 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Code = health.VolumeVanished
 		status.Hint = v.vanishedHint(node)
 	case node.Standalone && status.Claim != "" && v.isDamaged(s, err):
-		status.Hint = fmt.Sprintf(`run "holdfast restore --claim %s --overwrite BACKUP", which moves the damaged volume to the trash; `+
-			"or, to start with an empty volume, delete the claim and create it again", status.Claim)
+		status.Hint = fmt.Sprintf("run %q, which moves the damaged volume to the trash; or, to start with an empty volume, delete the claim and create it again",
+			shellword.Command("holdfast restore").Flag("--claim", status.Claim).Flag("--overwrite").Arg("BACKUP"))
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
 	case status.State == lifecycle.StateHeld && v.dir.Err == nil:
@@ -122,7 +123,7 @@ func (v *volume) isDamaged(s step, err error) bool {
 // that gives the claim its newest data comes first.
 func (v *volume) vanishedHint(node lifecycle.Node) string {
 	unbind := node.UnbindHint(v.pv)
-	undelete := fmt.Sprintf(`run "%s undelete %s"`, node.VolumeCommand(), v.name)
+	undelete := "run " + node.VolumeCommand("undelete", v.name).Quoted()
 	if v.successor != "" {
 		unbind += ": the claim then gets its newer data, volume " + v.successor
 	}
@@ -195,7 +196,7 @@ func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 			State:  lifecycle.StateFailed,
 			Reason: held.Cause,
 			Code:   health.PoolHeld,
-			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, node.VolumeCommand()+" takeover"),
+			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, node.VolumeCommand("takeover")),
 		}
 	}
 	if p.err != nil {

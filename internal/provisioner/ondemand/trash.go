@@ -236,7 +236,8 @@ func (p *Provisioner) checkNotBoundElsewhere(ctx context.Context, u lifecycle.Un
 	}
 	remedy := "name another claim with --claim"
 	if p.cfg.SingleNode {
-		remedy = fmt.Sprintf(`run "tar --acls --xattrs --sparse -cC %s . | holdfast volume import --overwrite %s", or %s`, shellword.Quote(u.Path), u.Claim, remedy)
+		export := shellword.Command("tar --acls --xattrs --sparse").Flag("-cC", u.Path).Arg(".")
+		remedy = fmt.Sprintf("run %q, or %s", export.Pipe(shellword.Command("holdfast volume import --overwrite", u.Claim)), remedy)
 	}
 	return fmt.Errorf("claim %s is bound to %s, which is not a directory volume of this node: %s", u.Claim, claim.Spec.VolumeName, remedy)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -61,7 +62,7 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, err
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return nil, fmt.Errorf("%s has mode %04o, and others may read it: chmod 600 %s", path, info.Mode().Perm(), path)
+		return nil, fmt.Errorf("%s has mode %04o, and others may read it: %s", path, info.Mode().Perm(), shellword.Command("chmod 600", path))
 	}
 	return data, nil
 }

@@ -19,6 +19,7 @@ import (
 	kubemanifest "github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -73,7 +74,7 @@ func readRegistriesFile(path string) (registriesFile, error) {
 		return registriesFile{}, err
 	}
 	if file.hasCredentials() && info.Mode().Perm()&0o077 != 0 {
-		return registriesFile{}, fmt.Errorf("it contains credentials and has mode %04o: chmod 600 %s", info.Mode().Perm(), path)
+		return registriesFile{}, fmt.Errorf("it contains credentials and has mode %04o: %s", info.Mode().Perm(), shellword.Command("chmod 600", path))
 	}
 	return file, nil
 }

@@ -130,7 +130,7 @@ func (e *export) read(ctx context.Context) (Source, error) {
 		Problems:    report.Problems,
 		Images:      images,
 		PodsDir:     instance.RealPath(in.PodsDir()),
-		RootDirFlag: in.RootDirFlag(),
+		DownCommand: in.DownCommand(),
 		ImageFiles:  FindImageFiles(e.settings.Gate(in), objects),
 	}, nil
 }

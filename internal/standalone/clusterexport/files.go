@@ -117,7 +117,7 @@ cluster=$(uid namespace/kube-system) || fail "kubectl cannot reach the cluster: 
 // script returns apply.sh.
 func (p *Plan) script() []byte {
 	var out bytes.Buffer
-	stillRuns := `the pods of the node that was exported still use their volumes: run "holdfast down` + p.rootDirFlag + `" first`
+	stillRuns := "the pods of the node that was exported still use their volumes: run " + p.downCommand.Quoted() + " first"
 	podMounts := " " + fstabField(p.podsDir) + "/"
 	fmt.Fprintf(&out, scriptHeader, shellword.Quote(podMounts), shellword.Quote(stillRuns), shellword.Quote(string(p.sourceUID)))
 	if p.pinned {

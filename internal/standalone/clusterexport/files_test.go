@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -125,7 +126,7 @@ func TestWrite(t *testing.T) {
 
 func TestMessagesNameTheirSubject(t *testing.T) {
 	source := sourceOf(t, documents(`apiVersion: v1, kind: Secret, metadata: {name: password}`))
-	source.RootDirFlag = " --root-dir /srv/edge"
+	source.DownCommand = shellword.Command("holdfast down --root-dir /srv/edge")
 	source.Problems = []health.Problem{{Code: health.VolumeVanished, Object: health.Object{Kind: "PersistentVolume", Name: "db"}, Message: "is gone"}}
 	plan := planOf(t, source)
 	text := string(plan.script())

@@ -31,6 +31,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -49,8 +50,8 @@ type Source struct {
 	Images []runtimehost.StoredImage
 	// PodsDir is the kubelet's directory of pods, without symbolic links.
 	PodsDir string
-	// RootDirFlag, appended to a command, selects the node. It is empty for the default root directory.
-	RootDirFlag string
+	// DownCommand stops the node.
+	DownCommand shellword.Line
 	// ImageFiles is the result of [FindImageFiles].
 	ImageFiles sets.Set[string]
 }
@@ -71,9 +72,9 @@ type Plan struct {
 	// sourceUID is the UID of the node's namespace kube-system. apply.sh uses it to recognize the node's
 	// own API.
 	sourceUID types.UID
-	// podsDir and rootDirFlag are as in [Source].
+	// podsDir and downCommand are as in [Source].
 	podsDir     string
-	rootDirFlag string
+	downCommand shellword.Line
 }
 
 // A planner is the state of one call of NewPlan.
@@ -98,7 +99,7 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 			Images:      []string{},
 			Notes:       []*Note{},
 			podsDir:     source.PodsDir,
-			rootDirFlag: source.RootDirFlag,
+			downCommand: source.DownCommand,
 		},
 		source: source,
 		byUID:  map[types.UID]*object{},

@@ -1,5 +1,7 @@
 package clusterexport
 
+import "github.com/holdfast-dev/holdfast/internal/lib/shellword"
+
 // A topic is the fixed part of a [Note]. Its code is a public interface.
 type topic struct{ code, message, hint string }
 
@@ -143,7 +145,7 @@ var (
 	}
 	topicImage = topic{
 		"LocalImage", "These images came from no registry, so the cluster cannot pull them. They are saved in " + ImageArchive + ".",
-		`Push them to a registry, or run "ctr --namespace k8s.io images import ` + ImageArchive + `" on every node.`,
+		"Push them to a registry, or run " + shellword.Command("ctr --namespace k8s.io images import", ImageArchive).Quoted() + " on every node.",
 	}
 	topicNodeLabel = topic{
 		"NodeLabel", "The Node is not exported, and pods may select these labels of it.",

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
@@ -107,7 +108,7 @@ func (c *Checker) pendingProblems(next nodeconfig.Config) []health.Problem {
 		Severity: health.Warning,
 		File:     next.Invocation.ConfigFile(),
 		Message:  "an edit of the settings awaits a restart; the node still runs with " + strings.Join(changes, "; "),
-		Hint:     `run "holdfast restart` + in.RootDirFlag() + `"; ` + effect,
+		Hint:     "run " + in.RestartCommand().Quoted() + "; " + effect,
 	}}
 }
 
@@ -116,7 +117,7 @@ func (c *Checker) ignoredFileProblems(next nodeconfig.Config) []health.Problem {
 	if !c.flags.IgnoresDefaultFile(next) {
 		return nil
 	}
-	remedy := `run "holdfast restart --config ` + upflags.DefaultConfigFile + `" with the node's other flags`
+	remedy := "run " + shellword.Command("holdfast restart").Flag("--config", upflags.DefaultConfigFile).Quoted() + " with the node's other flags"
 	if next.Invocation.Unit != "" {
 		remedy = "remove --config from " + environmentFile + ` and run "holdfast restart"`
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -64,7 +65,8 @@ func claimDir(root string) error {
 		return nil
 	}
 	if _, err := instance.Open(root); !errors.Is(err, instance.ErrNone) {
-		return errors.Join(fmt.Errorf("the node in %s is not running and has pods of its own: start it with \"holdfast up --detach --root-dir %s\", or give an empty directory", root, root), err)
+		start := shellword.Command("holdfast up --detach").Flag("--root-dir", root)
+		return errors.Join(fmt.Errorf("the node in %s is not running and has pods of its own: start it with %q, or give an empty directory", root, start), err)
 	}
 	entries, err := os.ReadDir(root)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -174,7 +176,7 @@ func (run *Config) tearDown(ctx context.Context) error {
 }
 
 func (run *Config) tearDownError(err error) error {
-	return fmt.Errorf("tear down the node in %s: %w (try \"holdfast uninstall --yes --root-dir %s\")", run.Node.RootDir, err, run.Node.RootDir)
+	return fmt.Errorf("tear down the node in %s: %w (try %q)", run.Node.RootDir, err, shellword.Command("holdfast uninstall --yes").Flag("--root-dir", run.Node.RootDir))
 }
 
 // resetDir removes what pods left in a dedicated directory, so that the next run finds only images.

@@ -74,7 +74,7 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 		case err == nil:
 			lastResponse = time.Now()
 		case time.Since(lastResponse) > unresponsiveTimeout:
-			return nil, fmt.Errorf(`process %s locks the node in %s and does not respond (replace it with "holdfast restart%s"): %w`, lockOwner, in.Root, in.RootDirFlag(), err)
+			return nil, fmt.Errorf("process %s locks the node in %s and does not respond (replace it with %q): %w", lockOwner, in.Root, in.RestartCommand(), err)
 		}
 
 		if !reported {
@@ -134,7 +134,7 @@ func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r
 		return err
 	}
 	if r.Version != version.Version {
-		fmt.Fprintf(s.Out, "It is version %s; \"holdfast restart%s\" replaces it with %s.\n", r.Version, in.RootDirFlag(), version.Version)
+		fmt.Fprintf(s.Out, "It is version %s; %q replaces it with %s.\n", r.Version, in.RestartCommand(), version.Version)
 	}
 	different, err := nodeconfig.Differences(last, cfg)
 	if len(different) == 0 {
@@ -143,7 +143,7 @@ func (s Supervisor) confirmRunning(ctx context.Context, cfg nodeconfig.Config, r
 	for _, d := range different {
 		fmt.Fprintf(s.Out, "It continues with %s: settings are read only at startup.\n", d)
 	}
-	fmt.Fprintf(s.Err, "Warning: the settings were not applied: \"holdfast restart%s\" reads the configuration file again, and takes new flags\n", in.RootDirFlag())
+	fmt.Fprintf(s.Err, "Warning: the settings were not applied: %q reads the configuration file again, and takes new flags\n", in.RestartCommand())
 	return nil
 }
 

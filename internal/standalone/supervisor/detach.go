@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -52,7 +53,7 @@ func (s Supervisor) startInBackground(ctx context.Context, cfg nodeconfig.Config
 		return nil
 	}
 	fmt.Fprintf(s.Err, "Warning: the node runs outside %s, which has its own flags and starts it with those after a reboot. "+
-		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run \"holdfast down%s\" and \"systemctl start %[1]s\"\n", unit, in.RootDirFlag())
+		"Put yours into HOLDFAST_ARGS in /etc/default/holdfast, then run %q and %q\n", unit, in.DownCommand(), shellword.Command("systemctl start", string(unit)))
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -119,7 +120,7 @@ func (s Supervisor) replaceAgent(ctx context.Context, in *instance.Instance, pid
 	fmt.Fprintln(s.Out, "the new agent failed; starting one with the previous settings")
 	last.RootDir = cfg.RootDir
 	if err := s.rollBack(ctx, in, last, f.Verbose, env); err != nil {
-		return fmt.Errorf("%w\nThe previous settings fail too: %w\nPods keep running, but without an agent or an API. Correct the cause and run \"holdfast up --detach%s\"", failure, err, in.RootDirFlag())
+		return fmt.Errorf("%w\nThe previous settings fail too: %w\nPods keep running, but without an agent or an API. Correct the cause and run %q", failure, err, in.UpCommand())
 	}
 	return fmt.Errorf("%w\nThe node runs with its previous settings again. Correct the new ones and repeat this command", failure)
 }
@@ -141,7 +142,7 @@ func (s Supervisor) rollBack(ctx context.Context, in *instance.Instance, last no
 // checkUnitRestart returns the errors that the unit's next start can be foreseen to have.
 func (s Supervisor) checkUnitRestart(ctx context.Context, in *instance.Instance, unit systemdunit.Unit) error {
 	if startsOtherNode(ctx, unit, in) {
-		return fmt.Errorf(`it would start another node than the one in %s; if that is intended, run "holdfast down%s" and "systemctl start %s"`, in.Root, in.RootDirFlag(), unit)
+		return fmt.Errorf("it would start another node than the one in %s; if that is intended, run %q and %q", in.Root, in.DownCommand(), shellword.Command("systemctl start", string(unit)))
 	}
 	next, err := upflags.OfUnit(ctx, unit)
 	if errors.Is(err, upflags.ErrOtherCommand) {
@@ -189,8 +190,9 @@ func (s Supervisor) restartUnit(ctx context.Context, in *instance.Instance, unit
 			started[pid] = true
 		}
 		if len(started) > unitStarts || time.Since(lastSeen) > agentStopTimeout {
-			return fmt.Errorf("the node exited during startup: see \"journalctl -u %s\"\n"+
-				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct the cause", unit)
+			return fmt.Errorf("the node exited during startup: see %q\n"+
+				"Pods keep running, but without an agent or an API. The unit retries, so the node returns once you correct the cause",
+				shellword.Command("journalctl").Flag("-u", string(unit)))
 		}
 		if !isNew {
 			continue

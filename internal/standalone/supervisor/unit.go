@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -47,7 +48,7 @@ func checkUnitStopped(ctx context.Context, root string) error {
 		return err
 	}
 	if unit := unitOf(ctx, in); unit != "" && !unit.Stopped(ctx) {
-		return fmt.Errorf(`%s is restarting the node in %s: see "systemctl status %[1]s", or stop that unit first`, unit, in.Root)
+		return fmt.Errorf("%s is restarting the node in %s: see %q, or stop that unit first", unit, in.Root, shellword.Command("systemctl status", string(unit)))
 	}
 	return nil
 }

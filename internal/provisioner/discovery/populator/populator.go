@@ -36,6 +36,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/informer"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -101,7 +102,7 @@ func (p *Populator) Warnings() []string {
 	}
 	if p.labels.lacksHostname() {
 		warnings = append(warnings, fmt.Sprintf("no pod can use this node's PersistentVolumes, because the Node has lost a label; "+
-			"run: kubectl label node %s %s=%s", p.cfg.NodeName, v1.LabelHostname, p.cfg.Cache.Node().Labels[v1.LabelHostname]))
+			"run: %s", shellword.Command("kubectl label node", p.cfg.NodeName, v1.LabelHostname+"="+p.cfg.Cache.Node().Labels[v1.LabelHostname])))
 	}
 	if names := p.forOldHostname(); len(names) > 0 {
 		warnings = append(warnings, fmt.Sprintf("no new pod can use the PersistentVolumes %s, because the Node's label %s has changed; restore its earlier value",

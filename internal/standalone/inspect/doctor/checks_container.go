@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 )
 
@@ -36,8 +37,9 @@ func (h Host) diskRemedy(host string) string {
 
 // moduleRemedy returns the remedy for a missing kernel module.
 func (h Host) moduleRemedy(module string) string {
-	outside := "run modprobe " + module + " on the host"
-	return h.byEnvironment("modprobe "+module+", or a kernel that has it", outside, outside)
+	load := shellword.Command("modprobe", module).String()
+	outside := "run " + load + " on the host"
+	return h.byEnvironment(load+", or a kernel that has it", outside, outside)
 }
 
 // enclosure reports the container in which the node would run, if there is one.

@@ -24,7 +24,7 @@ const (
 func storage(h Host) Finding {
 	d := h.Disk
 	remount := func(options string) string {
-		return fmt.Sprintf(`run "mount -o remount,%s %s" and correct /etc/fstab; or use --root-dir with another directory`, options, shellword.Quote(d.MountPoint))
+		return fmt.Sprintf("run %q and correct /etc/fstab; or use --root-dir with another directory", shellword.Command("mount").Flag("-o", "remount,"+options).Arg(d.MountPoint))
 	}
 	allowDevices := remount("dev,suid")
 	found := fmt.Sprintf("%s: %s, %d MiB free", d.Path, orUnknown(d.Type), d.Free>>20)
@@ -167,7 +167,9 @@ func inotify(h Host) Finding {
 		return Finding{
 			"inotify", Warning, fmt.Sprintf("%d watches, %d instances", h.InotifyWatches, h.InotifyInstances),
 			"they are shared by everything that root runs, in pods too",
-			fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", max(h.InotifyWatches, 8*minWatches), max(h.InotifyInstances, 8*minInstances)),
+			shellword.Command("sysctl",
+				fmt.Sprintf("fs.inotify.max_user_watches=%d", max(h.InotifyWatches, 8*minWatches)),
+				fmt.Sprintf("fs.inotify.max_user_instances=%d", max(h.InotifyInstances, 8*minInstances))).String(),
 		}
 	}
 	return ok("inotify", "%d watches, %d instances", h.InotifyWatches, h.InotifyInstances)

@@ -7,6 +7,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A podWorkload is a single Pod.
@@ -74,7 +76,8 @@ func (w *podWorkload) remove(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return failf(CodeFailed, "pod %s still exists after %v: see \"holdfast kubectl describe pod -n %s %s\"", name(w.pod), timeout, w.pod.Namespace, w.pod.Name)
+			return failf(CodeFailed, "pod %s still exists after %v: see %q", name(w.pod), timeout,
+				shellword.Command("holdfast kubectl describe pod").Flag("-n", w.pod.Namespace).Arg(w.pod.Name))
 		case u := <-w.updates:
 			if u.gone || u.err != nil {
 				return u.err
