@@ -108,6 +108,8 @@ linters:
           msg: take a ctx; only main makes one
         - pattern: ^os\.(Root\.)?RemoveAll$
           msg: it deletes through mount points; use filetree.Remove
+        - pattern: ^v1\.IsControlledBy$
+          msg: it ignores namespaces; use objectref.IsControlledBy
         - pattern: ^fmt\.Print
           msg: write to an io.Writer
       analyze-types: true

@@ -11,6 +11,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	core "k8s.io/kubernetes/pkg/apis/core"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -40,7 +41,7 @@ func (p backlogPlugin) Validate(_ context.Context, a admission.Attributes, _ adm
 		return err
 	}
 	siblings := slices.DeleteFunc(pods, func(other *corev1.Pod) bool {
-		return !metav1.IsControlledBy(other, &metav1.ObjectMeta{UID: owner.UID})
+		return !objectref.IsControlledBy(other, &metav1.ObjectMeta{Namespace: a.GetNamespace(), UID: owner.UID})
 	})
 	if hasBacklog(siblings) {
 		return admission.NewForbidden(a, workload.ErrBacklog)

@@ -1,15 +1,12 @@
 package rollout
 
 import (
-	"context"
-	"fmt"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
@@ -63,27 +60,6 @@ func storageOf(docs []manifest.Document) string {
 		}
 	}
 	return ""
-}
-
-// operatorStorage describes a claim that a custom resource among the documents owns, such as the claim of a
-// database cluster. It returns "" if there is none.
-func (c *Cluster) operatorStorage(ctx context.Context, docs []manifest.Document) (string, error) {
-	if !slices.ContainsFunc(docs, IsCustom) {
-		return "", nil
-	}
-	claims, err := c.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return "", fmt.Errorf("list claims: %w", err)
-	}
-	for _, claim := range claims.Items {
-		for _, owner := range claim.OwnerReferences {
-			isOwner := func(d manifest.Document) bool { return d.Key.Kind == owner.Kind && d.Key.Name == owner.Name }
-			if slices.ContainsFunc(docs, isOwner) {
-				return "claim " + claim.Name, nil
-			}
-		}
-	}
-	return "", nil
 }
 
 // MayWrite reports whether a workload has a pod that has not ended, or may get one at any time.

@@ -13,13 +13,13 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -166,16 +166,16 @@ func (c *Cluster) addDeployments(ctx context.Context, s *Snapshot) error {
 
 	sets, pods := byController(replicaSets), byController(s.pods)
 	for _, d := range deployments {
-		s.add(kindDeployment, d, deploymentWorkload(d, sets[d.UID], pods))
+		s.add(kindDeployment, d, deploymentWorkload(d, sets[objectref.Of(d)], pods))
 	}
 	return nil
 }
 
-func byController[T metav1.Object](objects []T) map[types.UID][]T {
-	controlled := map[types.UID][]T{}
+func byController[T metav1.Object](objects []T) map[objectref.ID][]T {
+	controlled := map[objectref.ID][]T{}
 	for _, obj := range objects {
-		if owner := metav1.GetControllerOfNoCopy(obj); owner != nil {
-			controlled[owner.UID] = append(controlled[owner.UID], obj)
+		if owner, ok := objectref.Controller(obj); ok {
+			controlled[owner] = append(controlled[owner], obj)
 		}
 	}
 	return controlled
@@ -236,7 +236,7 @@ func (c *Cluster) addSurroundings(ctx context.Context, s *Snapshot) error {
 	// Events are many, and only the cause of a missing pod or sandbox is not in a pod's status.
 	lacksPod := func(w *workload) bool {
 		waiting, others := w.countWaitingForData()
-		return !w.finished && w.creator != "" && waiting+others < max(w.desired, 1)
+		return !w.finished && w.creator.UID != "" && waiting+others < max(w.desired, 1)
 	}
 	isPending := func(pod *v1.Pod) bool { return pod.Status.Phase == v1.PodPending }
 	if !slices.ContainsFunc(s.pods, isPending) && !slices.ContainsFunc(slices.Collect(maps.Values(s.workloads)), lacksPod) {

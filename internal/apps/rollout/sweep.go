@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -98,7 +99,7 @@ func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1
 func (sw *Sweeper) sweepJobs(ctx context.Context, cronJob *batchv1.CronJob, s *Snapshot) (remain bool, _ error) {
 	for _, w := range s.workloads {
 		job, isJob := w.object.(*batchv1.Job)
-		if !isJob || w.finished || !metav1.IsControlledBy(job, cronJob) || !isOutdated(job, cronJob) {
+		if !isJob || w.finished || !objectref.IsControlledBy(job, cronJob) || !isOutdated(job, cronJob) {
 			continue
 		}
 		remain = true

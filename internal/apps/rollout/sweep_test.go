@@ -39,7 +39,7 @@ func TestStuckPods(t *testing.T) {
 		"the controller is not so far": {state: "crashing", revision: "old", outdated: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{UID: "set"}, Status: appsv1.StatefulSetStatus{UpdateRevision: "new"}}
+			set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", UID: "set"}, Status: appsv1.StatefulSetStatus{UpdateRevision: "new"}}
 			if tc.onDelete {
 				set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
 			}
@@ -67,7 +67,7 @@ func TestJobCannotStart(t *testing.T) {
 		"no-image slow":     false,
 		"no-image creating": false,
 	} {
-		job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{UID: "job"}}
+		job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Namespace: "default", UID: "job"}}
 		s := &Snapshot{now: epoch}
 		for state := range strings.FieldsSeq(states) {
 			s.pods = append(s.pods, ownedPod(state, job))

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
@@ -32,7 +32,7 @@ func (s *Snapshot) symptomOf(w *workload) symptom {
 		}
 		found := diagnose(pod)
 		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-		warning := s.warning(pod.UID, reason.FailedMount, reason.FailedCreatePodSandBox)
+		warning := s.warning(objectref.Of(pod), reason.FailedMount, reason.FailedCreatePodSandBox)
 		awaitsSandbox := found.state == starting && !hasSandbox
 		if awaitsSandbox && warning != "" {
 			found.state = blocked
@@ -84,13 +84,13 @@ func (s *Snapshot) misplacement(pod *v1.Pod) string {
 }
 
 // warning returns the message of a recent warning about an object that has one of the reasons, or "".
-func (s *Snapshot) warning(uid types.UID, reasons ...string) string {
+func (s *Snapshot) warning(object objectref.ID, reasons ...string) string {
 	for _, event := range s.warnings {
 		last := cmp.Or(event.LastTimestamp.Time, event.EventTime.Time)
 		if event.Series != nil {
 			last = event.Series.LastObservedTime.Time
 		}
-		isAbout := uid != "" && event.InvolvedObject.UID == uid
+		isAbout := object.UID != "" && objectref.Involved(&event) == object
 		hasReason := slices.Contains(reasons, event.Reason)
 		isRecent := s.now.Sub(last) < eventLifetime
 		if isAbout && hasReason && isRecent {

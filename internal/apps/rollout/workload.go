@@ -9,9 +9,9 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -48,7 +48,7 @@ type workload struct {
 	finished bool
 	// creator is the object that creates the pods, such as the ReplicaSet of a Deployment. The events
 	// about pods that cannot be created refer to it.
-	creator types.UID
+	creator objectref.ID
 
 	// current are the pods of the present template, and previous are all others. Until the controller
 	// has seen the template, all pods are in previous.
@@ -61,7 +61,7 @@ func (w *workload) pods() []*v1.Pod { return slices.Concat(w.current, w.previous
 func (w *workload) collect(pods []*v1.Pod, owner metav1.Object, isCurrent func(*v1.Pod) bool) {
 	for _, pod := range pods {
 		switch {
-		case !metav1.IsControlledBy(pod, owner):
+		case !objectref.IsControlledBy(pod, owner):
 		case isCurrent(pod):
 			w.current = append(w.current, pod)
 		default:
@@ -70,7 +70,7 @@ func (w *workload) collect(pods []*v1.Pod, owner metav1.Object, isCurrent func(*
 	}
 }
 
-func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsBySet map[types.UID][]*v1.Pod) *workload {
+func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsBySet map[objectref.ID][]*v1.Pod) *workload {
 	const revisionAnnotation = "deployment.kubernetes.io/revision"
 	deadline := time.Duration(ptr.Deref(d.Spec.ProgressDeadlineSeconds, 0)) * time.Second
 	w := &workload{
@@ -81,16 +81,16 @@ func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsByS
 	for _, set := range sets {
 		isCurrent := !w.stale && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
 		if isCurrent {
-			w.creator = set.UID
+			w.creator = objectref.Of(set)
 		}
-		w.collect(podsBySet[set.UID], set, func(*v1.Pod) bool { return isCurrent })
+		w.collect(podsBySet[objectref.Of(set)], set, func(*v1.Pod) bool { return isCurrent })
 	}
 	return w
 }
 
 func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {
 	w := &workload{
-		generation: s.Generation, template: s.Spec.Template, desired: ptr.Deref(s.Spec.Replicas, 1), creator: s.UID,
+		generation: s.Generation, template: s.Spec.Template, desired: ptr.Deref(s.Spec.Replicas, 1), creator: objectref.Of(s),
 		deadline: deadlineOf(s, startupAllowance(&s.Spec.Template.Spec, s.Spec.MinReadySeconds)),
 		manual:   HasManualUpdates(s),
 	}
@@ -103,13 +103,13 @@ func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {
 
 func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevision, pods []*v1.Pod) *workload {
 	w := &workload{
-		generation: d.Generation, template: d.Spec.Template, desired: d.Status.DesiredNumberScheduled, creator: d.UID,
+		generation: d.Generation, template: d.Spec.Template, desired: d.Status.DesiredNumberScheduled, creator: objectref.Of(d),
 		deadline: deadlineOf(d, startupAllowance(&d.Spec.Template.Spec, d.Spec.MinReadySeconds)),
 		manual:   HasManualUpdates(d),
 	}
 	var newest appsv1.ControllerRevision
 	for _, revision := range revisions {
-		if metav1.IsControlledBy(&revision, d) && revision.Revision > newest.Revision {
+		if objectref.IsControlledBy(&revision, d) && revision.Revision > newest.Revision {
 			newest = revision
 		}
 	}
@@ -124,7 +124,7 @@ func daemonSetWorkload(d *appsv1.DaemonSet, revisions []appsv1.ControllerRevisio
 }
 
 func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
-	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: job.UID, finished: workloads.Outcome(job) != nil}
+	w := &workload{generation: job.Generation, template: job.Spec.Template, creator: objectref.Of(job), finished: workloads.Outcome(job) != nil}
 	w.collect(pods, job, func(*v1.Pod) bool { return true })
 	return w
 }
@@ -132,7 +132,7 @@ func jobWorkload(job *batchv1.Job, pods []*v1.Pod) *workload {
 func cronJobWorkload(c *batchv1.CronJob, jobs []batchv1.Job, pods []*v1.Pod) *workload {
 	w := &workload{generation: c.Generation, template: c.Spec.JobTemplate.Spec.Template}
 	for i := range jobs {
-		if job := &jobs[i]; metav1.IsControlledBy(job, c) {
+		if job := &jobs[i]; objectref.IsControlledBy(job, c) {
 			w.collect(pods, job, func(*v1.Pod) bool { return !isOutdated(job, c) })
 		}
 	}

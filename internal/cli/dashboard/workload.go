@@ -13,6 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -298,9 +299,9 @@ func (c *cluster) workloadEvents(ctx context.Context, p *page, objects *workload
 	})
 	owners := objects.Owners()
 	for _, e := range objects.Warnings {
-		uid := e.InvolvedObject.UID
-		isOfDependent := uid != w.Meta.UID && owners[uid] == w.Object
-		isOfPod := slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return pod.UID == uid })
+		involved := objectref.Involved(e)
+		isOfDependent := involved != objectref.Of(w.Meta) && owners[involved] == w.Object
+		isOfPod := slices.ContainsFunc(pods, func(pod *v1.Pod) bool { return objectref.Of(pod) == involved })
 		if isOfDependent || isOfPod {
 			events = append(events, *e)
 		}

@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
@@ -86,7 +87,7 @@ func managed(a *storagev1.VolumeAttachment) bool {
 // attachableVolume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
 func (snap snapshot) attachableVolume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
 	claim := snap.claims[pod.Namespace+"/"+workload.ClaimName(pod, v)]
-	if claim != nil && v.Ephemeral != nil && !metav1.IsControlledBy(claim, pod) {
+	if claim != nil && v.Ephemeral != nil && !objectref.IsControlledBy(claim, pod) {
 		return nil
 	}
 

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
@@ -35,19 +36,19 @@ func newRejectionBackoff() rejectionBackoff {
 // observe starts or extends a backoff if the update is a rejection. It must see
 // every update, because a StatefulSet deletes a failed pod immediately.
 func (r rejectionBackoff) observe(before, after *corev1.Pod) {
-	owner := metav1.GetControllerOfNoCopy(after)
-	if owner == nil || terminal(before) || !rejected(after) {
+	owner, ok := objectref.Controller(after)
+	if !ok || terminal(before) || !rejected(after) {
 		return
 	}
 	r.byOwner.GC()
-	r.byOwner.Next(string(owner.UID), time.Now())
-	time.AfterFunc(r.byOwner.Get(string(owner.UID)), r.expired.Notify)
+	r.byOwner.Next(owner.String(), time.Now())
+	time.AfterFunc(r.byOwner.Get(owner.String()), r.expired.Notify)
 }
 
 // reason returns why the pod must wait, or "".
 func (r rejectionBackoff) reason(pod *corev1.Pod) string {
 	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil || !r.byOwner.IsInBackOffSinceUpdate(string(owner.UID), time.Now()) {
+	if owner == nil || !r.byOwner.IsInBackOffSinceUpdate(objectref.Resolve(pod, owner.UID).String(), time.Now()) {
 		return ""
 	}
 	return unschedulable.New(unschedulable.AfterRejection, owner.Kind, owner.Name).String()

@@ -39,3 +39,30 @@ func TestRejectionBackoff(t *testing.T) {
 		}
 	})
 }
+
+func TestBackoffsStayInTheirNamespace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pod := func(namespace string, status corev1.PodStatus) *corev1.Pod {
+			return testPod("p", func(p *corev1.Pod) {
+				p.Namespace, p.Status = namespace, status
+				p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", UID: "web", Controller: new(true)}}
+			})
+		}
+		own, imitation := pod("shop", corev1.PodStatus{}), pod("guest", corev1.PodStatus{})
+		failed := pod("guest", corev1.PodStatus{
+			Phase: corev1.PodFailed, Reason: "Evicted",
+			Conditions: []corev1.PodCondition{{Type: corev1.DisruptionTarget, Reason: corev1.PodReasonTerminationByKubelet}},
+		})
+
+		rejections := newRejectionBackoff()
+		evictions := newEvictionBackoff(rejections.expired)
+		rejections.observe(imitation, failed)
+		evictions.observe(imitation, failed)
+
+		for name, reason := range map[string]func(*corev1.Pod) string{"rejection": rejections.reason, "eviction": evictions.reason} {
+			if reason(imitation) == "" || reason(own) != "" {
+				t.Errorf("after the %s: got the reasons %q in its namespace and %q in another, want only the first", name, reason(imitation), reason(own))
+			}
+		}
+	})
+}

@@ -8,8 +8,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
@@ -68,11 +68,11 @@ func (e *evictionBackoff) reason(pod *corev1.Pod) string {
 
 // templateOf identifies the version of the template from which a pod was created, or returns "".
 func templateOf(pod *corev1.Pod) string {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil {
+	owner, ok := objectref.Controller(pod)
+	if !ok {
 		return ""
 	}
-	return string(owner.UID) + "/" + pod.Labels[appsv1.ControllerRevisionHashLabelKey]
+	return owner.String() + "/" + pod.Labels[appsv1.ControllerRevisionHashLabelKey]
 }
 
 // evicted reports whether the kubelet has evicted a pod under pressure, rather than for the pod's own limit.

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/resource"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 )
 
 // Needed reports whether pod may need devices: it has claims, or requests an extended resource that
@@ -133,7 +135,7 @@ func exactRequest(name, class string, count int64) resourcev1.DeviceRequest {
 func (inv *Inventory) extendedClaim(pod *corev1.Pod) *resourcev1.ResourceClaim {
 	for _, claim := range inv.claims {
 		isExtendedClaim := claim.Annotations[resourcev1.ExtendedResourceClaimAnnotation] == "true"
-		belongsToPod := claim.Namespace == pod.Namespace && metav1.IsControlledBy(claim, pod)
+		belongsToPod := objectref.IsControlledBy(claim, pod)
 		if isExtendedClaim && belongsToPod && claim.DeletionTimestamp == nil {
 			return claim
 		}

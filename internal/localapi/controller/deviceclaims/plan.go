@@ -16,6 +16,7 @@ import (
 	"k8s.io/dynamic-resource-allocation/structured"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 )
 
@@ -129,7 +130,7 @@ func (p *Plan) addClaim(inv *Inventory, entry *corev1.PodResourceClaim) {
 		p.Reason = unschedulable.New(unschedulable.ResourceClaimMissing, *name)
 	case claim.DeletionTimestamp != nil:
 		p.Reason = unschedulable.New(unschedulable.ResourceClaimDeleting, *name)
-	case generated && !metav1.IsControlledBy(claim, p.pod):
+	case generated && !objectref.IsControlledBy(claim, p.pod):
 		p.Reason = unschedulable.New(unschedulable.ResourceClaimForeign, *name)
 	case !slices.Contains(p.claims, claim):
 		p.claims = append(p.claims, claim)

@@ -31,6 +31,7 @@ import (
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -161,9 +162,9 @@ func replaced(pods []*corev1.Pod, limit int) []*corev1.Pod {
 	})
 	slices.SortFunc(candidates, func(p, q *corev1.Pod) int { return compareAge(q, p) })
 	var obsolete []*corev1.Pod
-	seen := map[types.UID]int{}
+	seen := map[objectref.ID]int{}
 	for _, pod := range candidates {
-		owner := metav1.GetControllerOfNoCopy(pod).UID
+		owner, _ := objectref.Controller(pod)
 		seen[owner]++
 		if seen[owner] > limit {
 			obsolete = append(obsolete, pod)

@@ -131,6 +131,9 @@ func TestReplaced(t *testing.T) {
 		owned("Job", "j", "j-1", 1, corev1.PodFailed), owned("Job", "j", "j-2", 2, corev1.PodFailed),
 		testPod("bare-1", 1, corev1.PodFailed), testPod("bare-2", 2, corev1.PodFailed),
 	}
+	imitation := owned("ReplicaSet", "b", "of-another-namespace", 1, corev1.PodFailed)
+	imitation.Namespace = "guest"
+	pods = append(pods, imitation)
 	if diff := cmp.Diff([]string{"a-shut-down", "a-oldest"}, names(replaced(pods, 1))); diff != "" {
 		t.Error("-want +got\n" + diff)
 	}

@@ -7,8 +7,8 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -30,19 +30,19 @@ func TargetOf(a *autoscalingv2.HorizontalPodAutoscaler) health.Object {
 
 // Owners maps each controller to the workload that a user wrote: a ReplicaSet to its Deployment, a
 // Job to its CronJob, and any other controller to itself.
-type Owners map[types.UID]health.Object
+type Owners map[objectref.ID]health.Object
 
 // Owners indexes the controllers.
 func (o *Objects) Owners() Owners {
 	owners := Owners{}
 	for _, w := range o.Workloads() {
-		owners[w.Meta.UID] = w.Object
+		owners[objectref.Of(w.Meta)] = w.Object
 	}
 	for _, r := range o.ReplicaSets {
-		owners[r.UID] = ownerOfKind(r, "ReplicaSet", "Deployment")
+		owners[objectref.Of(r)] = ownerOfKind(r, "ReplicaSet", "Deployment")
 	}
 	for _, j := range o.Jobs {
-		owners[j.UID] = ownerOfKind(j, "Job", "CronJob")
+		owners[objectref.Of(j)] = ownerOfKind(j, "Job", "CronJob")
 	}
 	return owners
 }
@@ -67,7 +67,7 @@ func (o Owners) OfPod(pod *v1.Pod) health.Object {
 	if owner == nil || owner.Kind == "Node" { // a Node owns the mirror of a static pod
 		return Ref("Pod", pod)
 	}
-	if workload, ok := o[owner.UID]; ok {
+	if workload, ok := o[objectref.Resolve(pod, owner.UID)]; ok {
 		return workload
 	}
 	// The controllers may be unreadable at the moment. The Deployment is then derived from the ReplicaSet's

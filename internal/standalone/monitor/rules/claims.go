@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -40,7 +41,7 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		p := health.Problem{Code: health.ClaimUnbound, Severity: health.Warning, Object: object, Hint: "see " + e.command("describe", object)}
-		event := e.lastEvent(claim.UID, "ProvisioningFailed", "FailedBinding", "VolumeMismatch")
+		event := e.lastEvent(objectref.Of(claim), "ProvisioningFailed", "FailedBinding", "VolumeMismatch")
 		switch {
 		case reported.Has(object):
 			continue

@@ -43,7 +43,7 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 		}
 	}
 	// If the OOM killer kills a process and the container survives, only an event shows the kill.
-	kill := e.lastEvent(eventUID(pod), reason.OOMKilling)
+	kill := e.lastEvent(eventSubject(pod), reason.OOMKilling)
 	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
 		p := health.Problem{
 			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: memoryRemedy(pod), Since: lastSeen(kill),
@@ -200,7 +200,7 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 
 // failsLiveness reports whether a liveness probe failed during a run. A cluster has no better evidence.
 func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
-	return slices.ContainsFunc(e.events[eventUID(pod)], func(event *v1.Event) bool {
+	return slices.ContainsFunc(e.events[eventSubject(pod)], func(event *v1.Event) bool {
 		isLivenessFailure := event.Reason == reason.Unhealthy && reason.ProbeIn(event.Message) == reason.LivenessProbe
 		return isLivenessFailure && !lastSeen(event).Before(run.StartedAt.Time)
 	})

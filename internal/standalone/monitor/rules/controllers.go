@@ -10,12 +10,11 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -28,7 +27,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 		if workloads.Outcome(job) == nil {
 			continue
 		}
-		owner := e.owners[job.UID]
+		owner := e.owners[objectref.Of(job)]
 		if last[owner] == nil || job.CreationTimestamp.After(last[owner].CreationTimestamp.Time) {
 			last[owner] = job
 		}
@@ -59,7 +58,7 @@ func (e *evaluation) jobProblems() []health.Problem {
 			Code: health.JobFailed, Severity: health.Error, Object: owner, Message: outcome.Message, Since: outcome.LastTransitionTime.Time,
 			Hint: "remove the cause; " + e.command("delete", workloads.Ref("Job", job)) + " deletes the Job and its logs, and runs it again if it has a manifest",
 		}
-		if pod := lastPods[job.UID]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
+		if pod := lastPods[objectref.Of(job)]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
 			p.Pod = pod.Name
 			p.Message, p.Log = e.failure(pod)
 		}
@@ -78,10 +77,10 @@ func (e *evaluation) jobProblems() []health.Problem {
 const failedAttempts = 3
 
 // retryingJobs reports the unfinished Jobs that keep failing, at most one for each workload that is not in reported.
-func (e *evaluation) retryingJobs(lastPods map[types.UID]*v1.Pod, reported sets.Set[health.Object]) []health.Problem {
+func (e *evaluation) retryingJobs(lastPods map[objectref.ID]*v1.Pod, reported sets.Set[health.Object]) []health.Problem {
 	var problems []health.Problem
 	for _, job := range e.Jobs {
-		owner, pod := e.owners[job.UID], lastPods[job.UID]
+		owner, pod := e.owners[objectref.Of(job)], lastPods[objectref.Of(job)]
 		isFailing := workloads.Outcome(job) == nil && job.Status.Failed >= failedAttempts && job.Status.Succeeded == 0
 		if !isFailing || pod == nil || reported.Has(owner) {
 			continue
@@ -98,15 +97,15 @@ func (e *evaluation) retryingJobs(lastPods map[types.UID]*v1.Pod, reported sets.
 }
 
 // lastFailedPods returns the newest failed pod of each controller.
-func (e *evaluation) lastFailedPods() map[types.UID]*v1.Pod {
-	last := map[types.UID]*v1.Pod{}
+func (e *evaluation) lastFailedPods() map[objectref.ID]*v1.Pod {
+	last := map[objectref.ID]*v1.Pod{}
 	for _, pod := range e.Pods {
-		owner := metav1.GetControllerOfNoCopy(pod)
-		if owner == nil || pod.Status.Phase != v1.PodFailed {
+		owner, ok := objectref.Controller(pod)
+		if !ok || pod.Status.Phase != v1.PodFailed {
 			continue
 		}
-		if before := last[owner.UID]; before == nil || pod.CreationTimestamp.After(before.CreationTimestamp.Time) {
-			last[owner.UID] = pod
+		if before := last[owner]; before == nil || pod.CreationTimestamp.After(before.CreationTimestamp.Time) {
+			last[owner] = pod
 		}
 	}
 	return last
@@ -148,17 +147,18 @@ func (e *evaluation) scheduleProblems(causes []health.Problem) []health.Problem 
 // createProblems reports the workloads that lack pods because the API rejects them.
 func (e *evaluation) createProblems() []health.Problem {
 	// The ReplicaSet of an earlier revision tries to create pods until it is scaled down.
-	retired := sets.New[types.UID]()
+	retired := sets.New[objectref.ID]()
 	for _, r := range e.ReplicaSets {
 		if ptr.Deref(r.Spec.Replicas, 1) == 0 {
-			retired.Insert(r.UID)
+			retired.Insert(objectref.Of(r))
 		}
 	}
 
 	rejected := map[health.Object]*v1.Event{}
 	for _, event := range e.Warnings {
-		owner, known := e.owners[event.InvolvedObject.UID]
-		if !known || event.Reason != "FailedCreate" || retired.Has(event.InvolvedObject.UID) {
+		involved := objectref.Involved(event)
+		owner, known := e.owners[involved]
+		if !known || event.Reason != "FailedCreate" || retired.Has(involved) {
 			continue
 		}
 		if workload.IsBacklog(event.Message) {

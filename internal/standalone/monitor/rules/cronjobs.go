@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -56,7 +57,7 @@ func (e *evaluation) lastRunFailed(c *batchv1.CronJob) bool {
 
 	// The controller may not have noticed the latest Job yet, or its success.
 	hasLatestJob := slices.ContainsFunc(e.Jobs, func(j *batchv1.Job) bool {
-		return e.owners[j.UID] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Time.Before(scheduled)
+		return e.owners[objectref.Of(j)] == workloads.Ref("CronJob", c) && !j.CreationTimestamp.Time.Before(scheduled)
 	})
 	if len(c.Status.Active) == 0 {
 		return !hasLatestJob

@@ -3,6 +3,7 @@ package rules
 import (
 	"fmt"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -23,7 +24,7 @@ func (e *evaluation) overlappingRuns(causes []health.Problem) []health.Problem {
 		unfinished := 0
 		for _, job := range e.Jobs {
 			success := c.Status.LastSuccessfulTime
-			if e.owners[job.UID] == object && job.Status.Active > 0 && (success == nil || success.Before(&job.CreationTimestamp)) {
+			if e.owners[objectref.Of(job)] == object && job.Status.Active > 0 && (success == nil || success.Before(&job.CreationTimestamp)) {
 				unfinished++
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -23,7 +24,7 @@ func (e *evaluation) expiredJobProblems() []health.Problem {
 	failures := map[health.Object]*v1.Event{}
 	for _, event := range e.Warnings {
 		involved := event.InvolvedObject
-		job := health.Object{Kind: involved.Kind, Namespace: involved.Namespace, Name: involved.Name}
+		job := health.Object{Kind: involved.Kind, Namespace: objectref.Involved(event).Namespace, Name: involved.Name}
 		if !missing.Has(job) || !isJobFailure(event) || e.Now.Sub(lastSeen(event)) > recent {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -268,7 +269,7 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	}
 
 	p.Severity = e.severityAfter(p.Since)
-	event := e.lastEvent(eventUID(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
+	event := e.lastEvent(eventSubject(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
 	initContainer := runningInitContainer(pod)
 	switch {
 	case initContainer != "":
@@ -321,9 +322,9 @@ func (e *evaluation) describePod(pod *v1.Pod) string {
 	return "see " + e.command("describe", health.Pod(pod.Namespace, pod.Name))
 }
 
-// eventUID returns the UID in a pod's events. The events of a mirror pod have the static pod's UID.
-func eventUID(pod *v1.Pod) types.UID {
-	return cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID)
+// eventSubject returns the ID that a pod's events refer to. The events of a mirror pod have the static pod's UID.
+func eventSubject(pod *v1.Pod) objectref.ID {
+	return objectref.Resolve(pod, cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID))
 }
 
 // unschedulableHint returns the remedy for the scheduler's message.

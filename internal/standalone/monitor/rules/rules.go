@@ -19,10 +19,10 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
@@ -102,7 +102,7 @@ type evaluation struct {
 	workloads []workloads.Workload
 	owners    workloads.Owners
 	pods      map[health.Object]*v1.Pod
-	events    map[types.UID][]*v1.Event // by involved object, newest first
+	events    map[objectref.ID][]*v1.Event // by involved object, newest first
 }
 
 // Evaluate returns all problems, including the reported ones, in the order of [health.Sort].
@@ -151,13 +151,14 @@ func newEvaluation(in Input) *evaluation {
 		workloads: in.Workloads(),
 		owners:    in.Owners(),
 		pods:      make(map[health.Object]*v1.Pod, len(in.Pods)),
-		events:    map[types.UID][]*v1.Event{},
+		events:    map[objectref.ID][]*v1.Event{},
 	}
 	for _, pod := range in.Pods {
 		e.pods[health.Pod(pod.Namespace, pod.Name)] = pod
 	}
 	for _, event := range in.Warnings {
-		e.events[event.InvolvedObject.UID] = append(e.events[event.InvolvedObject.UID], event)
+		involved := objectref.Involved(event)
+		e.events[involved] = append(e.events[involved], event)
 	}
 	for _, events := range e.events {
 		slices.SortStableFunc(events, func(a, b *v1.Event) int { return lastSeen(b).Compare(lastSeen(a)) })
@@ -191,8 +192,8 @@ func (e *evaluation) isOngoingError(code health.Code, object health.Object) bool
 }
 
 // lastEvent returns an object's newest warning that has one of the reasons, or nil.
-func (e *evaluation) lastEvent(uid types.UID, reasons ...string) *v1.Event {
-	for _, event := range e.events[uid] {
+func (e *evaluation) lastEvent(object objectref.ID, reasons ...string) *v1.Event {
+	for _, event := range e.events[object] {
 		if slices.Contains(reasons, event.Reason) {
 			return event
 		}

@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 )
 
 // jobPollInterval is how often a Job's status is read. Its pods are watched instead,
@@ -66,7 +68,7 @@ func (w *jobWorkload) wait(ctx context.Context) (terminated bool, err error) {
 				return false, apiUnavailable(err)
 			}
 		case pod := <-w.updates:
-			if !metav1.IsControlledBy(pod, w.job) {
+			if !objectref.IsControlledBy(pod, w.job) {
 				continue // a manual selector may match other pods
 			}
 			if err := w.apply(pod); err != nil {
@@ -123,7 +125,7 @@ func (w *jobWorkload) poll(ctx context.Context) (verdict, error) {
 		return verdict{}, err
 	}
 	for i := range pods.Items {
-		if pod := &pods.Items[i]; metav1.IsControlledBy(pod, w.job) {
+		if pod := &pods.Items[i]; objectref.IsControlledBy(pod, w.job) {
 			_ = w.apply(pod) // the Job's outcome takes precedence
 		}
 	}
