@@ -10,7 +10,7 @@
 // managedFields. An empty value takes no field from another manager (placeholders.go).
 //
 // Files go missing by accident, so pruning can be undone. It never deletes a
-// claim that has a volume (guard.go, owners.go). It deletes at once what runs,
+// claim that has a volume (guard.go, owners.go, ancestry.go). It deletes at once what runs,
 // grants a permission or opens a port, and what its document would recreate
 // exactly. Other objects are deleted after [Config.Remember], and for that long
 // a deleted Service can return to its addresses (prune.go, tombstones.go). Helm's
@@ -135,8 +135,11 @@ type Applier struct {
 	labeled map[types.UID]*object
 	// retained contains the objects that the last pruning retained, so that each is logged only once.
 	retained map[manifest.Key]bool
-	problems []manifest.Problem
-	warnings []health.Problem
+	// unlistedRemovals contains the removed documents whose objects pruning has not seen, because their kinds
+	// cannot be listed.
+	unlistedRemovals sets.Set[manifest.Key]
+	problems         []manifest.Problem
+	warnings         []health.Problem
 }
 
 // Desired is the input of a reconcile. Its keys are those of documents.
@@ -169,6 +172,8 @@ func New(cfg Config) (*Applier, error) {
 		reconciled: notify.NewSignal(),
 		accepted:   newAcceptedSet(cfg.StateFile),
 		applied:    map[manifest.Key]applied{},
+
+		unlistedRemovals: sets.New[manifest.Key](),
 	}
 	a.tombstones = loadTombstones(a.cfg)
 

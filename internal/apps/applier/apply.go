@@ -63,7 +63,7 @@ func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Documen
 	if sameDocument && sameSettings {
 		exists := live != nil && live.DeletionTimestamp == nil
 		isIntact := exists && ownedFields(live) == last.fields
-		if r.unlisted[kindOf(key)] || isIntact {
+		if r.unlisted[kindOf(key)] != nil || isIntact {
 			return nil
 		}
 

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // retainTemplateSizes edits obj so that no claim template of a StatefulSet requests more than it does in
@@ -178,7 +179,8 @@ func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field str
 	r.watch(volumeKind, anyChange)
 
 	effect := "its data is deleted"
-	hint := fmt.Sprintf(`to keep the data, first run: holdfast kubectl patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, pv.Name)
+	patch := shellword.Command("holdfast kubectl patch pv", pv.Name).Flag("-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
+	hint := "to keep the data, first run " + patch.Quoted()
 	if pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		effect = "it loses its volume"
 		hint = fmt.Sprintf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)

@@ -19,25 +19,26 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A cluster is another client of the API. It names an object of the namespace
-// "default", or a cluster-scoped one, as kubectl does: "deployments.apps/web".
+// A cluster is another client of the API. It names an object of its namespace,
+// or a cluster-scoped one, as kubectl does: "deployments.apps/web".
 type cluster struct {
-	t      *testing.T
-	client dynamic.Interface
+	t         *testing.T
+	client    dynamic.Interface
+	namespace string
 }
 
 func newCluster(t *testing.T, cfg *rest.Config) cluster {
-	return cluster{t, dynamic.NewForConfigOrDie(cfg)}
+	return cluster{t, dynamic.NewForConfigOrDie(cfg), "default"}
 }
 
 func (c cluster) resource(object string) (client dynamic.ResourceInterface, name string) {
 	resource, name, _ := strings.Cut(object, "/")
 	gvr := schema.ParseGroupResource(resource).WithVersion("v1")
 	switch gvr.Resource {
-	case "persistentvolumes", "namespaces", "validatingwebhookconfigurations":
+	case "persistentvolumes", "namespaces", "validatingwebhookconfigurations", "clusterroles", "customresourcedefinitions", "apiservices":
 		return c.client.Resource(gvr), name
 	default:
-		return c.client.Resource(gvr).Namespace("default"), name
+		return c.client.Resource(gvr).Namespace(c.namespace), name
 	}
 }
 

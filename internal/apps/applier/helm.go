@@ -7,17 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
-	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -33,14 +29,6 @@ const (
 // NAMESPACE/NAME, separated by commas.
 const claimsAnnotation = "holdfast.dev/release-claims"
 
-// hostData is an entry in a list of claims. It stands for the host directories that a release writes. Nothing tells
-// the node when their data is given up, so what they may need is retained until the owner deletes it.
-const hostData = "hostPath"
-
-func writesHostData(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), poddata.HostPath("/").Overlaps)
-}
-
 func isHandedOver(obj *object) bool {
 	return metav1.HasAnnotation(obj.ObjectMeta, claimsAnnotation)
 }
@@ -49,83 +37,6 @@ func isHandedOver(obj *object) bool {
 func ReleaseOf(obj metav1.Object) types.NamespacedName {
 	annotations := obj.GetAnnotations()
 	return types.NamespacedName{Namespace: annotations[releaseNamespaceAnnotation], Name: annotations[releaseNameAnnotation]}
-}
-
-// ReleaseClaims returns the claims of a Helm release as NAMESPACE/NAME: those that it
-// created, directly or through its objects, and those that its pods mount. A release that writes
-// host directories has the further entry "hostPath". It is safe for concurrent use.
-func (a *Applier) ReleaseClaims(ctx context.Context, release types.NamespacedName) ([]string, error) {
-	s, err := a.newSession(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	members := ancestry{
-		session: s,
-		isRoot:  func(obj *object) bool { return ReleaseOf(obj) == release },
-		visited: map[types.UID]bool{},
-	}
-	var errs []error
-	isMember := func(obj metav1.Object) bool {
-		refs, err := members.refsToRoot(ctx, obj)
-		errs = append(errs, err)
-		return len(refs) > 0 || ReleaseOf(obj) == release
-	}
-
-	claims, err := s.list(ctx, claimKind, "")
-	if err != nil {
-		return nil, err
-	}
-	statefulSets, err := s.typed.AppsV1().StatefulSets("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	pods, err := s.typed.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	patterns := sets.New[string]()
-	for _, set := range statefulSets.Items {
-		for _, template := range set.Spec.VolumeClaimTemplates {
-			if isMember(&set) {
-				patterns.Insert(set.Namespace + "/" + claimPattern(template, set.Name))
-			}
-		}
-	}
-
-	names := sets.New[string]()
-	for _, claim := range claims {
-		if isEphemeral(&claim) {
-			continue
-		}
-		generated := patterns.Has(claim.Namespace + "/" + withAnyOrdinal(claim.Name))
-		labelled := claim.Namespace == release.Namespace && claim.Labels["app.kubernetes.io/instance"] == release.Name
-		if generated || labelled || isMember(&claim) {
-			names.Insert(claim.Namespace + "/" + claim.Name)
-		}
-	}
-	for _, pod := range pods.Items {
-		if writesHostData(&pod) && isMember(&pod) {
-			names.Insert(hostData)
-		}
-		for _, claim := range workload.PersistentClaims(&pod.Spec) {
-			if isMember(&pod) {
-				names.Insert(pod.Namespace + "/" + claim)
-			}
-		}
-	}
-
-	// A release that is installed again has no pods yet.
-	secrets, err := s.list(ctx, secretKind, release.Namespace)
-	if err != nil {
-		return nil, err
-	}
-	for _, secret := range secrets {
-		if ReleaseOf(&secret) == release && slices.Contains(strings.Split(secret.Annotations[claimsAnnotation], ","), hostData) {
-			names.Insert(hostData)
-		}
-	}
-	return sets.List(names), errors.Join(errs...) // the objects are independent
 }
 
 // A HelmDeletion is Helm's request to delete an object of a release.

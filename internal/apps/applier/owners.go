@@ -8,110 +8,11 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
-
-// An ancestry finds the objects that descend from a root through any chain of
-// owners. Owner references point upwards, so it starts at the candidates.
-type ancestry struct {
-	session
-	isRoot func(obj *object) bool
-	// visited says, for each owner that has been read, whether it is a root or descends from a root.
-	visited map[types.UID]bool
-}
-
-// descendantsOf returns the ancestry whose only root is owner.
-func (s session) descendantsOf(owner *object) ancestry {
-	return ancestry{
-		session: s,
-		isRoot:  func(*object) bool { return false },
-		visited: map[types.UID]bool{owner.UID: true},
-	}
-}
-
-// refsToRoot returns the owner references of obj that lead to a root.
-func (a ancestry) refsToRoot(ctx context.Context, obj metav1.Object) ([]metav1.OwnerReference, error) {
-	var found []metav1.OwnerReference
-	for _, ref := range obj.GetOwnerReferences() {
-		ok, err := a.leadsToRoot(ctx, obj.GetNamespace(), ref)
-		if err != nil {
-			return nil, err
-		}
-		if ok {
-			found = append(found, ref)
-		}
-	}
-	return found, nil
-}
-
-// leadsToRoot reports whether the owner in ref is a root or descends from a root. namespace is the
-// namespace of the dependent.
-func (a ancestry) leadsToRoot(ctx context.Context, namespace string, ref metav1.OwnerReference) (bool, error) {
-	if result, ok := a.visited[ref.UID]; ok {
-		return result, nil
-	}
-	a.visited[ref.UID] = false // ends a cycle
-
-	kind := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
-	res, ok := a.resources[kind]
-	if !ok {
-		return false, a.incomplete
-	}
-	key := manifest.Key{Group: kind.Group, Kind: kind.Kind, Name: ref.Name}
-	if res.namespaced {
-		key.Namespace = namespace
-	}
-
-	owner, err := a.client(key).Get(ctx, key.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("get owner %s: %w", key, err)
-	}
-
-	refs, err := a.refsToRoot(ctx, owner)
-	a.visited[ref.UID] = a.isRoot(owner) || len(refs) > 0
-	return a.visited[ref.UID], err
-}
-
-// A dependent is an object with the owner references through which it descends from a root.
-type dependent struct {
-	key  manifest.Key
-	obj  *object
-	refs []metav1.OwnerReference
-}
-
-// find returns the descendants of some kinds, except the claims of ephemeral volumes.
-// An empty namespace means all namespaces.
-func (a ancestry) find(ctx context.Context, namespace string, kinds ...schema.GroupKind) ([]dependent, error) {
-	var found []dependent
-	for _, kind := range kinds {
-		objects, err := a.list(ctx, kind, namespace)
-		if err != nil {
-			return nil, err
-		}
-
-		for _, obj := range objects {
-			if kind == claimKind && isEphemeral(&obj) {
-				continue
-			}
-			refs, err := a.refsToRoot(ctx, &obj)
-			if err != nil {
-				return nil, err
-			}
-			if len(refs) > 0 {
-				found = append(found, dependent{key: keyOf(kind, &obj), obj: &obj, refs: refs})
-			}
-		}
-	}
-	return found, nil
-}
 
 // isEphemeral reports whether a claim belongs to a generic ephemeral volume, which ends with its pod.
 func isEphemeral(claim metav1.Object) bool {
@@ -125,8 +26,8 @@ func isEphemeral(claim metav1.Object) bool {
 // detachData removes the owner references through which deleting owner would reach
 // data. It returns errPending if it changed anything, so that owner is deleted only
 // after a check that finds nothing.
-func (s session) detachData(ctx context.Context, owner *object) error {
-	descendants := s.descendantsOf(owner)
+func (s session) detachData(ctx context.Context, key manifest.Key, owner *object) error {
+	descendants := s.descendantsOf(key, owner)
 	setCount, err := descendants.retainSetClaims(ctx, owner.Namespace)
 	if err != nil {
 		return err
@@ -174,11 +75,10 @@ func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count 
 
 	pending := false
 	for _, set := range sets.Items {
-		refs, err := a.refsToRoot(ctx, &set)
+		isRelated, err := a.includes(ctx, &set)
 		if err != nil {
 			return 0, err
 		}
-		isRelated := a.visited[set.UID] || len(refs) > 0
 		createsClaims := len(set.Spec.VolumeClaimTemplates) > 0 && set.DeletionTimestamp == nil
 		if !isRelated || !createsClaims {
 			continue

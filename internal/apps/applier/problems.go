@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // immutable matches upstream's messages about fields that cannot be updated, and no name of an object.
@@ -91,7 +92,8 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 	if kindOf(key) == claimKind {
 		claim, err := s.typed.CoreV1().PersistentVolumeClaims(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 		if err == nil && claim.Spec.VolumeName == "" {
-			return fmt.Sprintf(`the claim has no volume yet, so run "holdfast kubectl delete pvc %s -n %s", and it is created again`, key.Name, key.Namespace)
+			remove := shellword.Command("holdfast kubectl delete pvc", key.Name).Flag("-n", key.Namespace)
+			return fmt.Sprintf("the claim has no volume yet, so run %q, and it is created again", remove)
 		}
 	}
 	switch kindOf(key) {
@@ -101,7 +103,7 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 		return "undo the edit; deleting the definition instead deletes its objects, and erases the data of their claims"
 	}
 	if live != nil {
-		if claims, err := s.descendantsOf(live).find(ctx, live.Namespace, claimKind); len(claims) > 0 || err != nil {
+		if claims, err := s.descendantsOf(key, live).find(ctx, live.Namespace, claimKind); len(claims) > 0 || err != nil {
 			return "undo the edit, or move the file out of the directory for a few seconds so that the object is created again; " +
 				"deleting it with kubectl instead erases the data of its claims"
 		}

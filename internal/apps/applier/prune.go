@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -52,7 +53,7 @@ func (r *round) prune(ctx context.Context) {
 		case errors.Is(err, errPending), apierrors.IsConflict(err):
 			r.needsRetry = true
 		case err != nil:
-			r.failed(ctx, key.String(), err)
+			r.pruneFailed(key, err)
 		case reason != "":
 			retained[key] = true
 			if !r.retained[key] {
@@ -62,10 +63,25 @@ func (r *round) prune(ctx context.Context) {
 	}
 	r.retained = retained
 
-	exists := func(key manifest.Key) bool { return r.live[key] != nil || r.unlisted[kindOf(key)] }
+	for key := range r.unlistedRemovals {
+		r.pruneFailed(key, r.unlisted[kindOf(key)])
+	}
+
+	exists := func(key manifest.Key) bool { return r.live[key] != nil || r.unlisted[kindOf(key)] != nil }
 	if next := r.tombstones.expire(exists); next > 0 {
 		r.wakeAfter(next)
 	}
+}
+
+// pruneFailed warns that an object has outlived its document, and requests a retry.
+func (r *round) pruneFailed(key manifest.Key, err error) {
+	r.needsRetry = true
+	r.warnings = append(r.warnings, health.Problem{
+		Code: health.PruneFailed, Severity: health.Warning,
+		Object:  health.Object{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name},
+		Message: "it is no longer in the manifests, but cannot be pruned: " + err.Error(),
+		Hint:    "remove the cause, and the node tries again; deleting the object with kubectl instead also erases the claims that it owns",
+	})
 }
 
 // pruneOne prunes an object, or returns the reason to retain it.
@@ -117,7 +133,7 @@ func (r *round) awaitsDocument(ctx context.Context, key manifest.Key, obj *objec
 	case !writtenByOthers(kind, obj):
 		return false, nil
 	}
-	active, err := r.descendantsOf(obj).find(ctx, obj.Namespace, podKind, serviceKind, roleBindingKind)
+	active, err := r.descendantsOf(key, obj).find(ctx, obj.Namespace, podKind, serviceKind, roleBindingKind)
 	return len(active) == 0, err
 }
 
@@ -163,7 +179,7 @@ func (a *Applier) Delete(ctx context.Context, key manifest.Key) error {
 // delete deletes an object, but none of the claims that depend on it. A workload
 // remains until its pods have stopped, so that a caller can wait for them.
 func (s session) delete(ctx context.Context, key manifest.Key, obj *object) error {
-	if err := s.detachData(ctx, obj); err != nil {
+	if err := s.detachData(ctx, key, obj); err != nil {
 		return err
 	}
 	if err := s.rememberAllocations(ctx, key); err != nil {

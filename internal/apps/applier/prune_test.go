@@ -122,7 +122,7 @@ func TestPruningRetainsData(t *testing.T) {
 		c.create("secrets", "{apiVersion: v1, kind: Secret, metadata: {name: shop, "+member+"}}")
 		c.create("statefulsets.apps", statefulSet("shop", member))
 		password, data := c.awaitPresent("secrets/shop"), c.awaitPresent("persistentvolumeclaims/v-shop-0")
-		claims := must(r.ReleaseClaims(t.Context(), shop))
+		claims := must(r.ReleaseClaims(t.Context(), shop, nil))
 		for _, resource := range []string{"statefulsets.apps", "secrets"} {
 			deletion := applier.HelmDeletion{Resource: schema.ParseGroupResource(resource), Namespace: "default", Name: "shop", Release: shop, Claims: claims, Uninstall: true}
 			if err := r.DeleteForHelm(t.Context(), deletion); err != nil {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -32,8 +34,8 @@ type round struct {
 	desired map[manifest.Key]manifest.Document
 	// live contains the managed objects, except copies, as they were at the start of the round.
 	live map[manifest.Key]*object
-	// unlisted contains the kinds that could not be listed, and whose objects are missing from live.
-	unlisted map[schema.GroupKind]bool
+	// unlisted contains the errors of the kinds that could not be listed, and whose objects are missing from live.
+	unlisted map[schema.GroupKind]error
 	// recreates contains the Deployments that get the default strategy Recreate.
 	recreates map[manifest.Key]bool
 	// autoscaled contains the targets of HorizontalPodAutoscalers.
@@ -66,7 +68,7 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 		stamps:       desired.Stamps,
 		desired:      map[manifest.Key]manifest.Document{},
 		live:         map[manifest.Key]*object{},
-		unlisted:     map[schema.GroupKind]bool{},
+		unlisted:     map[schema.GroupKind]error{},
 		recreates:    map[manifest.Key]bool{},
 		frozen:       sets.New[manifest.Key](),
 		retainedKeys: desired.RetainedKeys,
@@ -100,10 +102,15 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 			r.rememberJob(key, d)
 			a.accepted.remove(key)
 			delete(a.applied, key)
+			a.unlistedRemovals.Insert(key)
 		} else if obj := r.live[key]; obj != nil && r.frozen.Has(key) {
 			a.accepted.setLabel(key, labelFor(obj)) // no apply records it, as it must after an upgrade
 		}
 	}
+	maps.DeleteFunc(a.unlistedRemovals, func(key manifest.Key, _ sets.Empty) bool {
+		_, isDesired := r.desired[key]
+		return isDesired || r.frozen.Has(key) || r.unlisted[kindOf(key)] == nil
+	})
 	r.recordUnmarked()
 	if err := a.accepted.save(); err != nil {
 		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
@@ -168,7 +175,7 @@ func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
 		if err != nil {
 			r.failed(ctx, kind.String(), err)
 			r.tracked[kind] = true
-			r.unlisted[kind] = true
+			r.unlisted[kind] = fmt.Errorf("list %s: %w", kind, err)
 			continue
 		}
 		for _, obj := range objects {

@@ -78,7 +78,7 @@ func TestHostDataRetainsPasswords(t *testing.T) {
 	password := c.awaitPresent("secrets/shop")
 
 	shop := types.NamespacedName{Namespace: "default", Name: "shop"}
-	deletion := applier.HelmDeletion{Namespace: "default", Name: "shop", Release: shop, Claims: must(r.ReleaseClaims(t.Context(), shop)), Uninstall: true}
+	deletion := applier.HelmDeletion{Namespace: "default", Name: "shop", Release: shop, Claims: must(r.ReleaseClaims(t.Context(), shop, nil)), Uninstall: true}
 	for _, resource := range []string{"deployments.apps", "secrets"} {
 		deletion.Resource = schema.ParseGroupResource(resource)
 		if err := r.DeleteForHelm(t.Context(), deletion); err != nil {
@@ -87,7 +87,7 @@ func TestHostDataRetainsPasswords(t *testing.T) {
 	}
 	r.awaitIdle(t)
 	c.want("secrets/shop", identity, password)
-	if got := must(r.ReleaseClaims(t.Context(), shop)); len(got) != 1 {
+	if got := must(r.ReleaseClaims(t.Context(), shop, nil)); len(got) != 1 {
 		t.Errorf("the data that a new installation finds: got %q, want the host directories", got)
 	}
 }

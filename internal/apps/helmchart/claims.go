@@ -3,6 +3,7 @@ package helmchart
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -11,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 var storageField = []string{"spec", "resources", "requests", "storage"}
@@ -36,6 +39,24 @@ func (o *operation) claimSizes(ctx context.Context) (map[types.NamespacedName]st
 		}
 	}
 	return sizes, nil
+}
+
+// installedKeys returns the objects that the release may have in the API: those of the revisions back to
+// the last that was deployed or uninstalled.
+func (o *operation) installedKeys(ctx context.Context) ([]manifest.Key, error) {
+	var keys []manifest.Key
+	for _, r := range slices.Backward(o.history) {
+		c, err := o.contentOf(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		listed, _ := c.keys(o.release.Namespace) // Helm has created nothing from a document that does not parse.
+		keys = append(keys, listed...)
+		if r.status == statusDeployed || r.status == statusUninstalling || r.status == statusUninstalled {
+			break
+		}
+	}
+	return keys, nil
 }
 
 // patchClaim forwards a patch of a claim. After the rollback of an expansion, a claim is larger than its

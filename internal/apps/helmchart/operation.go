@@ -201,7 +201,11 @@ func (o *operation) changeRelease(ctx context.Context, args ...string) error {
 
 // deletion returns the fields that all deletions of the release's objects share.
 func (o *operation) deletion(ctx context.Context) (applier.HelmDeletion, error) {
-	claims, err := o.cfg.Applier.ReleaseClaims(ctx, o.release)
+	keys, err := o.installedKeys(ctx)
+	if err != nil {
+		return applier.HelmDeletion{}, err
+	}
+	claims, err := o.cfg.Applier.ReleaseClaims(ctx, o.release, keys)
 	if err != nil {
 		return applier.HelmDeletion{}, fmt.Errorf("find the claims of the release: %w", err)
 	}

@@ -22,6 +22,8 @@ const (
 	IneffectiveField Code = "IneffectiveField"
 	// ManifestSuspicious means that "holdfast check" has found a manifest that is valid, but probably a mistake.
 	ManifestSuspicious Code = "ManifestSuspicious"
+	// PruneFailed means that an object is no longer in the manifests, but the node cannot delete it.
+	PruneFailed Code = "PruneFailed"
 	// RolledBack means that an edit has failed or you have rolled it back, and the node runs an earlier revision of the application instead.
 	RolledBack Code = "RolledBack"
 	// RolloutFailed means that an edit does not work and is not rolled back, usually because it may have changed data.

@@ -102,6 +102,7 @@ var knownCodes = []Code{
 	PodUnschedulable,
 	PoolHeld,
 	ProbeCannotRun,
+	PruneFailed,
 	PullFileInvalid,
 	ReadinessFlapping,
 	RenewalOverdue,
