@@ -19,6 +19,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	v1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
@@ -82,7 +83,7 @@ func measure(ctx context.Context, size, changes int) (policies, labels []time.Du
 	enforcer, err := netpolicy.New(netpolicy.Config{
 		ID: instanceID, Bridge: bridge, Subnets: []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")},
 		API: netip.MustParseAddrPort("10.77.0.1:6443"), APIClusterIP: netip.MustParseAddr("10.96.0.1"),
-		Client: client, APIFailed: func() bool { return false }, Runtime: runtime{size}, Report: func(error) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Client: client, APIFailed: func() bool { return false }, Runtime: runtime{size}, Report: func([]*networkingv1.NetworkPolicy, error) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
 		return nil, nil, err

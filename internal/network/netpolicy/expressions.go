@@ -63,22 +63,26 @@ func matchNeighbourDiscovery() clause {
 		between([]byte{listenerQuery}, []byte{listenerReportV2}))
 }
 
-func matchPorts(r portRange) clause {
-	var protocol byte
-	switch r.protocol {
-	case "":
-		return nil
+// matchProtocol must precede the matches of ports.
+func matchProtocol(protocol v1.Protocol) clause {
+	var number byte
+	switch protocol {
 	case v1.ProtocolTCP:
-		protocol = unix.IPPROTO_TCP
+		number = unix.IPPROTO_TCP
 	case v1.ProtocolUDP:
-		protocol = unix.IPPROTO_UDP
+		number = unix.IPPROTO_UDP
 	case v1.ProtocolSCTP:
-		protocol = unix.IPPROTO_SCTP
+		number = unix.IPPROTO_SCTP
 	}
-	return append(matchMeta(expr.MetaKeyL4PROTO, protocol),
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		between(binary.BigEndian.AppendUint16(nil, r.first), binary.BigEndian.AppendUint16(nil, r.last)))
+	return matchMeta(expr.MetaKeyL4PROTO, number)
 }
+
+// loadPort loads a packet's destination port into a register.
+func loadPort(register uint32) expr.Any {
+	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
+}
+
+func portBytes(port uint16) []byte { return binary.BigEndian.AppendUint16(nil, port) }
 
 func matchRange(s side, r addrRange) clause {
 	return clause{loadAddress(s, r.first, 1), between(r.first.AsSlice(), r.last.AsSlice())}
@@ -104,13 +108,12 @@ func loadAddress(s side, sample netip.Addr, register uint32) expr.Any {
 	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: offset + uint32(s)*size, Len: size}
 }
 
-// loadBothAddresses loads the source, directly followed by the destination.
-func loadBothAddresses(sample netip.Addr) clause {
-	second := uint32(unix.NFT_REG32_01)
+// registerAfter returns the register that directly follows an address in register 1.
+func registerAfter(sample netip.Addr) uint32 {
 	if sample.Is6() {
-		second = unix.NFT_REG_2
+		return unix.NFT_REG_2
 	}
-	return clause{loadAddress(source, sample, 1), loadAddress(destination, sample, second)}
+	return unix.NFT_REG32_01
 }
 
 func lookup(set *nftables.Set) expr.Any {

@@ -8,8 +8,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 )
 
 // A pod is one address of a pod, with the properties that policies refer to.
@@ -29,12 +27,16 @@ type world struct {
 	namespaces map[string]labels.Set
 	// servers are the node's API server and DNS server, which egress rules may admit as if they were pods.
 	servers []server
+	// overLimit has the policies that isolate their pods but allow nothing. See [checkLimits].
+	overLimit []*networkingv1.NetworkPolicy
 }
 
 // A ruleset is the result of plan. It is immutable.
 type ruleset struct {
 	subnet          netip.Prefix
 	ingress, egress direction
+	// sockets has, for each port name, the addresses and port numbers that it stands for.
+	sockets map[portName][]netip.AddrPort
 }
 
 // A direction is ingress or egress. A pod is isolated in a direction if a policy of that type selects the pod.
@@ -44,143 +46,101 @@ type direction struct {
 	rules    []rule
 }
 
-// A rule allows connections between any of pods and a peer.
+// A rule allows the connections between any of pods and any of peers, to any of ports. Its lists are sorted, and their
+// ranges are disjoint. It is never expanded into pairs, whose number would grow with the square of a policy's size.
 type rule struct {
 	policy string // namespace/name
-	pods   []netip.Addr
-	peer   peer
-	ports  portRange
-}
-
-// A peer is either a list or a range of addresses. The zero value matches all.
-type peer struct {
-	list []netip.Addr
-	addrRange
-}
-
-// A portRange is a range of destination ports. The zero value matches all packets, of any protocol.
-type portRange struct {
-	protocol    v1.Protocol
-	first, last uint16
-}
-
-func (r portRange) contains(protocol v1.Protocol, port uint16) bool {
-	if r.protocol == "" {
-		return true
-	}
-	return r.protocol == protocol && r.first <= port && port <= r.last
+	pods   []addrRange
+	peers  []addrRange // nil matches every address
+	ports  ports
 }
 
 // plan translates policies into rules. Equal worlds yield equal rulesets.
 func (w *world) plan() ruleset {
-	r := ruleset{subnet: w.subnet}
+	r := ruleset{subnet: w.subnet, sockets: namedSockets(w.pods)}
 	for _, policy := range w.policies {
-		selected := w.selectPods(policy.Namespace, networkingv1.NetworkPolicyPeer{PodSelector: &policy.Spec.PodSelector})
-		if len(selected) == 0 {
-			continue
-		}
-		s := scope{w, policy, selected}
-		if slices.Contains(policy.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
-			r.ingress.isolated = append(r.ingress.isolated, addresses(selected)...)
-			for _, written := range policy.Spec.Ingress {
-				r.ingress.rules = append(r.ingress.rules, s.ingress(written)...)
-			}
-		}
-		if slices.Contains(policy.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
-			r.egress.isolated = append(r.egress.isolated, addresses(selected)...)
-			for _, written := range policy.Spec.Egress {
-				r.egress.rules = append(r.egress.rules, s.egress(written)...)
-			}
-		}
+		r.add(w.scopeOf(policy), policy.Spec.Ingress, policy.Spec.Egress)
+	}
+	for _, policy := range w.overLimit {
+		r.add(w.scopeOf(policy), nil, nil)
 	}
 
 	r.ingress.isolated = sortedSet(r.ingress.isolated)
 	r.egress.isolated = sortedSet(r.egress.isolated)
+	r.dropUnusedSockets()
 	return r
 }
 
-// A scope is a policy with the pods that it selects.
+// add isolates the pods of a policy, and allows what the given rules allow.
+func (r *ruleset) add(s scope, ingress []networkingv1.NetworkPolicyIngressRule, egress []networkingv1.NetworkPolicyEgressRule) {
+	if len(s.selected) == 0 {
+		return
+	}
+
+	if slices.Contains(s.policy.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+		r.ingress.isolated = append(r.ingress.isolated, s.selected...)
+		for _, written := range ingress {
+			r.ingress.rules = append(r.ingress.rules, s.translate(written.From, written.Ports)...)
+		}
+	}
+
+	if slices.Contains(s.policy.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
+		r.egress.isolated = append(r.egress.isolated, s.selected...)
+		for _, written := range egress {
+			r.egress.rules = append(r.egress.rules, s.translate(written.To, written.Ports)...)
+		}
+		r.egress.rules = append(r.egress.rules, s.toServers(egress)...)
+	}
+}
+
+// dropUnusedSockets keeps the names that a rule uses, so that the ports of other pods do not change the ruleset.
+func (r *ruleset) dropUnusedSockets() {
+	used := map[portName][]netip.AddrPort{}
+	for _, rule := range slices.Concat(r.ingress.rules, r.egress.rules) {
+		for _, name := range rule.ports.named {
+			used[name] = r.sockets[name]
+		}
+	}
+	r.sockets = used
+}
+
+// A scope is a policy with the addresses of the pods that it selects.
 type scope struct {
 	*world
 	policy   *networkingv1.NetworkPolicy
-	selected []pod
+	selected []netip.Addr
 }
 
-func (s scope) name() string { return s.policy.Namespace + "/" + s.policy.Name }
-
-// ingress translates an ingress rule. Its named ports are those of the selected pods.
-func (s scope) ingress(written networkingv1.NetworkPolicyIngressRule) []rule {
-	var rules []rule
-	numbered, named := splitPorts(written.Ports)
-	selected := addresses(s.selected)
-	for _, from := range s.peers(written.From) {
-		for _, ports := range numbered {
-			rules = append(rules, rule{s.name(), selected, from, ports})
-		}
-		for _, group := range groupByPort(s.selected, named) {
-			rules = append(rules, rule{s.name(), group.pods, from, group.port})
-		}
-	}
-	return rules
+func (w *world) scopeOf(policy *networkingv1.NetworkPolicy) scope {
+	selected := w.selectPods(policy.Namespace, networkingv1.NetworkPolicyPeer{PodSelector: &policy.Spec.PodSelector})
+	return scope{w, policy, addresses(selected)}
 }
 
-// egress translates an egress rule. Its named ports are those of the pods among the peers.
-func (s scope) egress(written networkingv1.NetworkPolicyEgressRule) []rule {
-	var rules []rule
-	numbered, named := splitPorts(written.Ports)
-	selected := addresses(s.selected)
-	for _, to := range s.peers(written.To) {
-		for _, ports := range numbered {
-			rules = append(rules, rule{s.name(), selected, to, ports})
-		}
-		if len(named) == 0 {
-			continue
-		}
-		within := slices.DeleteFunc(slices.Clone(s.pods), func(p pod) bool { return !to.contains(p.addr) })
-		for _, group := range groupByPort(within, named) {
-			rules = append(rules, rule{s.name(), selected, peer{list: group.pods}, group.port})
-		}
-	}
-
-	for _, server := range s.servers {
-		for _, protocol := range s.protocolsTo(server, written) {
-			port := server.socket.Port()
-			rules = append(rules, rule{s.name(), selected, peer{list: []netip.Addr{server.socket.Addr()}}, portRange{protocol, port, port}})
-		}
-	}
-	return rules
+func (s scope) newRule(peers []addrRange, allowed ports) rule {
+	return rule{s.policy.Namespace + "/" + s.policy.Name, rangesOf(s.selected), peers, allowed}
 }
 
-// peers translates the peers of a rule. It returns nothing if they match no address of the family.
-func (s scope) peers(written []networkingv1.NetworkPolicyPeer) []peer {
-	if len(written) == 0 {
-		return []peer{{}}
-	}
-	var peers []peer
+// translate translates an ingress or egress rule. It returns nothing if the peers match no address of the family.
+func (s scope) translate(peers []networkingv1.NetworkPolicyPeer, allowed []networkingv1.NetworkPolicyPort) []rule {
+	var ranges []addrRange
 	var pods []netip.Addr
-	for _, p := range written {
+	for _, p := range peers {
 		if p.IPBlock == nil {
-			pods = append(pods, addresses(s.selectPods(s.policy.Namespace, p))...)
+			pods = sortedSet(append(pods, addresses(s.selectPods(s.policy.Namespace, p))...))
 			continue
 		}
 		for _, r := range blockRanges(p.IPBlock) {
 			if r.first.Is4() == s.subnet.Addr().Is4() {
-				peers = append(peers, peer{addrRange: r})
+				ranges = append(ranges, r)
 			}
 		}
 	}
 
-	if len(pods) > 0 {
-		peers = append(peers, peer{list: sortedSet(pods)})
+	ranges = mergeRanges(append(ranges, rangesOf(pods)...))
+	if len(peers) > 0 && len(ranges) == 0 {
+		return nil
 	}
-	return peers
-}
-
-func (p peer) contains(addr netip.Addr) bool {
-	if p.list != nil {
-		return slices.Contains(p.list, addr)
-	}
-	return !p.first.IsValid() || p.addrRange.contains(addr)
+	return []rule{s.newRule(ranges, parsePorts(allowed))}
 }
 
 func (w *world) selectPods(namespace string, p networkingv1.NetworkPolicyPeer) []pod {
@@ -220,60 +180,6 @@ func selector(written *metav1.LabelSelector) labels.Selector {
 		return labels.Nothing() // the API rejects such a policy
 	}
 	return s
-}
-
-// A portName refers to the container ports of that name and protocol.
-type portName struct {
-	protocol v1.Protocol
-	name     string
-}
-
-func (n portName) matches(port v1.ContainerPort) bool {
-	return port.Name == n.name && port.Protocol == n.protocol
-}
-
-// splitPorts separates the ports of a rule into numbered and named ports. A rule without ports matches all.
-func splitPorts(written []networkingv1.NetworkPolicyPort) (numbered []portRange, named []portName) {
-	if len(written) == 0 {
-		return []portRange{{}}, nil
-	}
-	for _, p := range written {
-		protocol := ptr.Deref(p.Protocol, v1.ProtocolTCP)
-		switch {
-		case p.Port == nil:
-			numbered = append(numbered, portRange{protocol, 0, 65535})
-		case p.Port.Type == intstr.String:
-			named = append(named, portName{protocol, p.Port.StrVal})
-		default:
-			numbered = append(numbered, portRange{protocol, uint16(p.Port.IntVal), uint16(ptr.Deref(p.EndPort, p.Port.IntVal))})
-		}
-	}
-	return numbered, named
-}
-
-// A portGroup has the pods in which a name stands for the same port.
-type portGroup struct {
-	port portRange
-	pods []netip.Addr
-}
-
-func groupByPort(pods []pod, names []portName) []portGroup {
-	var groups []portGroup
-	for _, p := range pods {
-		for _, declared := range p.ports {
-			if !slices.ContainsFunc(names, func(n portName) bool { return n.matches(declared) }) {
-				continue
-			}
-			port := portRange{declared.Protocol, uint16(declared.ContainerPort), uint16(declared.ContainerPort)}
-			i := slices.IndexFunc(groups, func(g portGroup) bool { return g.port == port })
-			if i < 0 {
-				i = len(groups)
-				groups = append(groups, portGroup{port: port})
-			}
-			groups[i].pods = slices.Compact(append(groups[i].pods, p.addr))
-		}
-	}
-	return groups
 }
 
 func addresses(pods []pod) []netip.Addr {

@@ -30,10 +30,21 @@ type connection struct {
 	port       uint16
 }
 
-// allows evaluates the rules as the kernel does.
-func (d direction) allows(c connection) bool {
-	return !slices.Contains(d.isolated, c.own) || slices.ContainsFunc(d.rules, func(r rule) bool {
-		return slices.Contains(r.pods, c.own) && r.peer.contains(c.other) && r.ports.contains(c.protocol, c.port)
+// allows evaluates the rules of a direction as the kernel does.
+func (r ruleset) allows(kind networkingv1.PolicyType, c connection) bool {
+	d, receiver := r.ingress, c.own
+	if kind == networkingv1.PolicyTypeEgress {
+		d, receiver = r.egress, c.other
+	}
+	has := func(ranges []addrRange, addr netip.Addr) bool {
+		return slices.ContainsFunc(ranges, func(r addrRange) bool { return r.contains(addr) })
+	}
+	isNamed := func(name portName) bool {
+		return name.protocol == c.protocol && slices.Contains(r.sockets[name], netip.AddrPortFrom(receiver, c.port))
+	}
+	return !slices.Contains(d.isolated, c.own) || slices.ContainsFunc(d.rules, func(rule rule) bool {
+		hasPort := rule.ports.match(v1.ContainerPort{Protocol: c.protocol, ContainerPort: int32(c.port)}) || slices.ContainsFunc(rule.ports.named, isNamed)
+		return has(rule.pods, c.own) && (rule.peers == nil || has(rule.peers, c.other)) && hasPort
 	})
 }
 
@@ -120,7 +131,8 @@ func randomWorld(r *rand.Rand, subnet netip.Prefix) *world {
 		p := pick(r,
 			networkingv1.NetworkPolicyPort{},
 			networkingv1.NetworkPolicyPort{Port: new(intstr.FromString(pick(r, "http", "admin")))},
-			networkingv1.NetworkPolicyPort{Port: new(intstr.FromInt32(pick[int32](r, 80, 81))), EndPort: pick(r, nil, new(int32(82)))})
+			networkingv1.NetworkPolicyPort{Port: new(intstr.FromInt32(pick[int32](r, 80, 81))), EndPort: pick(r, nil, new(int32(82)))},
+			networkingv1.NetworkPolicyPort{Port: new(intstr.FromInt32(83)), EndPort: pick(r, nil, new(int32(65535)))})
 		p.Protocol = new(protocol())
 		return p
 	}
@@ -135,10 +147,10 @@ func randomWorld(r *rand.Rand, subnet netip.Prefix) *world {
 			PodSelector: *selector(),
 			PolicyTypes: pick(r, []networkingv1.PolicyType{"Ingress"}, []networkingv1.PolicyType{"Egress"}, []networkingv1.PolicyType{"Ingress", "Egress"}),
 			Ingress: some(r, 2, func() networkingv1.NetworkPolicyIngressRule {
-				return networkingv1.NetworkPolicyIngressRule{From: some(r, 2, peer), Ports: some(r, 2, port)}
+				return networkingv1.NetworkPolicyIngressRule{From: some(r, 2, peer), Ports: some(r, 4, port)}
 			}),
 			Egress: some(r, 2, func() networkingv1.NetworkPolicyEgressRule {
-				return networkingv1.NetworkPolicyEgressRule{To: some(r, 2, peer), Ports: some(r, 2, port)}
+				return networkingv1.NetworkPolicyEgressRule{To: some(r, 2, peer), Ports: some(r, 4, port)}
 			}),
 		}}
 	})
@@ -156,8 +168,8 @@ func TestPlanAgainstModel(t *testing.T) {
 				own: pick(r, w.pods...).addr, other: pick(r, append(addresses(w.pods), outside)...),
 				protocol: pick(r, v1.ProtocolTCP, v1.ProtocolUDP, v1.ProtocolSCTP, "ICMP"), port: uint16(79 + r.IntN(5)),
 			}
-			for kind, d := range map[networkingv1.PolicyType]direction{"Ingress": rules.ingress, "Egress": rules.egress} {
-				if got, want := d.allows(c), modelAllows(w, kind, c); got != want {
+			for _, kind := range []networkingv1.PolicyType{"Ingress", "Egress"} {
+				if got, want := rules.allows(kind, c), modelAllows(w, kind, c); got != want {
 					t.Fatalf("%s %+v: got %t, want %t\npods: %v\nnamespaces: %v\npolicies: %v", kind, c, got, want, w.pods, w.namespaces, w.policies)
 				}
 			}
@@ -206,7 +218,7 @@ func TestUsualRulesAdmitTheNodesServers(t *testing.T) {
 		for name, c := range map[string]connection{
 			"api": {client, gateway, "TCP", 7443}, "dns": {client, gateway, "UDP", 40053}, "dns-tcp": {client, gateway, "TCP", 40053}, "ssh": {client, gateway, "TCP", 22},
 		} {
-			if w.plan().egress.allows(c) {
+			if w.plan().allows("Egress", c) {
 				got = append(got, name)
 			}
 		}

@@ -3,6 +3,7 @@ package netpolicy
 import (
 	"net"
 	"net/netip"
+	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	netutils "k8s.io/utils/net"
@@ -35,34 +36,57 @@ func parseRange(cidr string) (r addrRange, ok bool) {
 
 // blockRanges returns what remains of a block after its exceptions. An invalid block is empty.
 func blockRanges(block *networkingv1.IPBlock) []addrRange {
-	whole, ok := parseRange(block.CIDR)
+	rest, ok := parseRange(block.CIDR)
 	if !ok {
 		return nil
 	}
-	ranges := []addrRange{whole}
+	var holes []addrRange
 	for _, cidr := range block.Except {
 		hole, ok := parseRange(cidr)
 		if !ok {
 			return nil
 		}
-		ranges = subtract(ranges, hole)
+		holes = append(holes, hole)
 	}
-	return ranges
-}
 
-func subtract(ranges []addrRange, hole addrRange) []addrRange {
-	var rest []addrRange
-	for _, r := range ranges {
-		if hole.last.Less(r.first) || r.last.Less(hole.first) {
-			rest = append(rest, r)
+	var ranges []addrRange
+	for _, hole := range mergeRanges(holes) {
+		if hole.last.Less(rest.first) || rest.last.Less(hole.first) {
 			continue
 		}
-		if r.first.Less(hole.first) {
-			rest = append(rest, addrRange{r.first, hole.first.Prev()})
+		if rest.first.Less(hole.first) {
+			ranges = append(ranges, addrRange{rest.first, hole.first.Prev()})
 		}
-		if hole.last.Less(r.last) {
-			rest = append(rest, addrRange{hole.last.Next(), r.last})
+		if !hole.last.Less(rest.last) {
+			return ranges
+		}
+		rest.first = hole.last.Next()
+	}
+	return append(ranges, rest)
+}
+
+// mergeRanges sorts ranges, and joins those that overlap or touch. It modifies its argument.
+func mergeRanges(ranges []addrRange) []addrRange {
+	slices.SortFunc(ranges, func(a, b addrRange) int { return a.first.Compare(b.first) })
+
+	var merged []addrRange
+	for _, r := range ranges {
+		i := len(merged) - 1
+		switch {
+		case i < 0 || (merged[i].last.Less(r.first) && merged[i].last.Next() != r.first):
+			merged = append(merged, r)
+		case merged[i].last.Less(r.last):
+			merged[i].last = r.last
 		}
 	}
-	return rest
+	return merged
+}
+
+// rangesOf returns the fewest ranges that hold exactly the given addresses.
+func rangesOf(list []netip.Addr) []addrRange {
+	ranges := make([]addrRange, len(list))
+	for i, addr := range list {
+		ranges[i] = addrRange{addr, addr}
+	}
+	return mergeRanges(ranges)
 }

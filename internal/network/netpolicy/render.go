@@ -1,8 +1,7 @@
 package netpolicy
 
 import (
-	"fmt"
-	"net/netip"
+	"maps"
 	"slices"
 
 	"github.com/google/nftables"
@@ -34,14 +33,9 @@ const maxComment = 128
 type content struct {
 	table *nftables.Table
 	rules map[string][]*nftables.Rule // by chain
-	sets  []addressSet
-	// index finds a set by its content: the name of its key type, followed by all of its keys.
+	sets  []keySet
+	// index finds a set by its content.
 	index map[string]*nftables.Set
-}
-
-type addressSet struct {
-	*nftables.Set
-	elements []nftables.SetElement
 }
 
 // render translates the rulesets of all families. revision is a random text that goes into comments, so that
@@ -62,8 +56,14 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 
 	for _, r := range rulesets {
 		c.addHairpin(r)
-		c.addDirection(chainEgress, r.egress, source, destination)
-		c.addDirection(chainIngress, r.ingress, destination, source)
+		named := map[portName]clause{}
+		for _, name := range slices.SortedFunc(maps.Keys(r.sockets), portName.compare) {
+			if sockets := r.sockets[name]; len(sockets) > 0 {
+				named[name] = slices.Concat(matchProtocol(name.protocol), c.matchSockets(sockets))
+			}
+		}
+		c.addDirection(chainEgress, r.egress, source, destination, named)
+		c.addDirection(chainIngress, r.ingress, destination, source, named)
 	}
 
 	// Every pod has a link-local address, also in an IPv4 network, and receives broadcasts.
@@ -84,22 +84,29 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 }
 
 // addDirection adds the rules of a direction to a chain. own is the side of a packet on which the isolated pod
-// is, and other is the side of its peer.
-func (c *content) addDirection(chain string, d direction, own, other side) {
+// is, and other is the side of its peer. named has the match of each port name that a pod declares.
+func (c *content) addDirection(chain string, d direction, own, other side, named map[portName]clause) {
 	if len(d.isolated) == 0 {
 		return
 	}
 	family := matchFamily(d.isolated[0])
 	for _, r := range d.rules {
-		var peer clause
-		if r.peer.list != nil {
-			peer = c.matchList(other, r.peer.list)
-		} else if r.peer.first.IsValid() {
-			peer = matchRange(other, r.peer.addrRange)
+		addresses := slices.Concat(family, c.matchAddresses(own, r.pods), c.matchAddresses(other, r.peers))
+		allow := func(ports clause) { c.add(chain, r.policy, addresses, ports, verdict(expr.VerdictReturn)) }
+
+		if r.ports.matchAll() {
+			allow(nil)
 		}
-		c.add(chain, r.policy, family, c.matchList(own, r.pods), peer, matchPorts(r.ports), verdict(expr.VerdictReturn))
+		for _, protocol := range slices.Sorted(maps.Keys(r.ports.numbered)) {
+			allow(slices.Concat(matchProtocol(protocol), c.matchPorts(r.ports.numbered[protocol])))
+		}
+		for _, name := range r.ports.named {
+			if match, declared := named[name]; declared {
+				allow(match)
+			}
+		}
 	}
-	c.add(chain, "isolated pods", family, c.matchList(own, d.isolated), drop())
+	c.add(chain, "isolated pods", family, c.matchAddresses(own, rangesOf(d.isolated)), drop())
 }
 
 // addHairpin lets a pod reach itself through a Service.
@@ -108,45 +115,19 @@ func (c *content) addHairpin(r ruleset) {
 	if len(isolated) == 0 {
 		return
 	}
-	var pairs [][]byte
+	var pairs []nftables.SetElement
 	for _, addr := range isolated {
-		pairs = append(pairs, slices.Concat(addr.AsSlice(), addr.AsSlice()))
+		pairs = append(pairs, nftables.SetElement{Key: slices.Concat(addr.AsSlice(), addr.AsSlice())})
 	}
 	sample := isolated[0]
-	set := c.set(nftables.MustConcatSetType(addressType(sample), addressType(sample)), pairs)
-	c.add(chainBridged, "a pod to itself", matchFamily(sample), loadBothAddresses(sample), clause{lookup(set)}, verdict(expr.VerdictAccept))
+	set := c.set(nftables.Set{KeyType: nftables.MustConcatSetType(addressType(sample), addressType(sample))}, pairs)
+	match := clause{loadAddress(source, sample, 1), loadAddress(destination, sample, registerAfter(sample)), lookup(set)}
+	c.add(chainBridged, "a pod to itself", matchFamily(sample), match, verdict(expr.VerdictAccept))
 }
 
 func (c *content) dropNetwork(chain string, s side, cidr string) {
 	r, _ := parseRange(cidr)
 	c.add(chain, "not the address of one pod", matchFamily(r.first), matchRange(s, r), drop())
-}
-
-func (c *content) matchList(s side, list []netip.Addr) clause {
-	if len(list) == 1 {
-		return matchRange(s, addrRange{list[0], list[0]})
-	}
-	keys := make([][]byte, len(list))
-	for i, addr := range list {
-		keys[i] = addr.AsSlice()
-	}
-	return clause{loadAddress(s, list[0], 1), lookup(c.set(addressType(list[0]), keys))}
-}
-
-// set returns one set for equal keys, however many rules use it.
-func (c *content) set(keyType nftables.SetDatatype, keys [][]byte) *nftables.Set {
-	identity := keyType.Name + string(slices.Concat(keys...))
-	if set, ok := c.index[identity]; ok {
-		return set
-	}
-	id := len(c.sets) + 1
-	s := addressSet{Set: &nftables.Set{Table: c.table, ID: uint32(id), Name: fmt.Sprint("pods", id), KeyType: keyType, Constant: true}}
-	for _, key := range keys {
-		s.elements = append(s.elements, nftables.SetElement{Key: key})
-	}
-	c.sets = append(c.sets, s)
-	c.index[identity] = s.Set
-	return s.Set
 }
 
 func (c *content) add(chain, comment string, clauses ...clause) {

@@ -45,6 +45,24 @@ func apiServer(socket netip.AddrPort, aliases ...netip.Addr) server {
 	return s
 }
 
+// toServers returns the rules that let a policy's pods reach the servers that its egress rules admit.
+func (s scope) toServers(egress []networkingv1.NetworkPolicyEgressRule) []rule {
+	var rules []rule
+	for _, server := range s.servers {
+		port := server.socket.Port()
+		allowed := map[v1.Protocol][]portRange{}
+		for _, written := range egress {
+			for _, protocol := range s.protocolsTo(server, written) {
+				allowed[protocol] = []portRange{{port, port}}
+			}
+		}
+		if len(allowed) > 0 {
+			rules = append(rules, s.newRule(rangesOf([]netip.Addr{server.socket.Addr()}), ports{numbered: allowed}))
+		}
+	}
+	return rules
+}
+
 // protocolsTo returns the protocols over which an egress rule admits a server.
 func (s scope) protocolsTo(server server, written networkingv1.NetworkPolicyEgressRule) []v1.Protocol {
 	isServer := func(p networkingv1.NetworkPolicyPeer) bool {
@@ -57,14 +75,12 @@ func (s scope) protocolsTo(server server, written networkingv1.NetworkPolicyEgre
 		return nil
 	}
 
-	numbered, named := splitPorts(written.Ports)
+	allowed := parsePorts(written.Ports)
 	var protocols []v1.Protocol
 	for _, port := range server.pod.ports {
-		isNumbered := slices.ContainsFunc(numbered, func(r portRange) bool { return r.contains(port.Protocol, uint16(port.ContainerPort)) })
-		isNamed := slices.ContainsFunc(named, func(n portName) bool { return n.matches(port) })
-		if isNumbered || isNamed {
+		if allowed.match(port) {
 			protocols = append(protocols, port.Protocol)
 		}
 	}
-	return slices.Compact(protocols)
+	return protocols
 }

@@ -22,6 +22,9 @@ const (
 	socketBuffer = 256 << 20
 	// kernelTimeout ends the wait for acknowledgements that the kernel omits after some errors.
 	kernelTimeout = 30 * time.Second
+	// elementsPerMessage keeps a list of elements below the 64 KiB of a netlink attribute. It is even, so that
+	// both ends of a range are in one message.
+	elementsPerMessage = 1000
 )
 
 // A table tracks the instance's nftables table.
@@ -156,8 +159,13 @@ func replace(conn *nftables.Conn, c *content) error {
 	}
 
 	for _, set := range c.sets {
-		if err := conn.AddSet(set.Set, set.elements); err != nil {
+		if err := conn.AddSet(set.Set, nil); err != nil {
 			return err
+		}
+		for elements := range slices.Chunk(set.elements, elementsPerMessage) {
+			if err := conn.SetAddElements(set.Set, elements); err != nil {
+				return err
+			}
 		}
 	}
 

@@ -87,7 +87,7 @@ func TestDamageIsRepaired(t *testing.T) {
 	desired := planFor("{podSelector: {}, policyTypes: [Ingress], ingress: [{ports: [{port: 80, endPort: 90}]}]}")
 	k.mustApply(desired)
 	want := k.nft("list chain inet holdfast-abc123 ingress")
-	if !strings.Contains(want, `ip daddr @pods2 tcp dport 80-90 return comment "app/policy"`) {
+	if !strings.Contains(want, `ip daddr 10.77.0.2-10.77.0.3 tcp dport 80-90 return comment "app/policy"`) {
 		t.Errorf("the rule is missing:\n%s", want)
 	}
 
@@ -113,16 +113,25 @@ func TestDamageIsRepaired(t *testing.T) {
 	}
 }
 
-func TestManyRulesFitOneTransaction(t *testing.T) {
+func TestLargestPoliciesFitOneTransaction(t *testing.T) {
 	k := newKernel(t)
-	pods := addresses(randomWorld(rand.New(rand.NewPCG(1, 0)), subnet4).pods)
-	d := direction{isolated: pods}
-	for port := range uint16(3000) {
-		d.rules = append(d.rules, rule{"app/policy", pods, peer{list: pods[1:]}, portRange{"TCP", port, port}})
-	}
-	desired := []ruleset{{subnet: subnet4, ingress: d}}
-	k.mustApply(desired)
-	if k.mustApply(desired) {
-		t.Error("the kernel's rules differ from the written ones")
+	for name, policy := range map[string]*networkingv1.NetworkPolicy{
+		"one rule":   largePolicy(1, MaxEntries/2),
+		"many rules": largePolicy(MaxRules-1, MaxEntries/MaxRules/2),
+	} {
+		w := worldOf(policy)
+		desired := []ruleset{w.plan()}
+		k.mustApply(desired)
+		if k.mustApply(desired) {
+			t.Errorf("%s: the kernel's rules differ from the written ones", name)
+		}
+
+		want := 0
+		for _, r := range policy.Spec.Ingress {
+			want += len(r.From)
+		}
+		if got := strings.Count(k.nft("list ruleset"), "198.18."); got != want {
+			t.Errorf("%s: the kernel has %d addresses, want %d", name, got, want)
+		}
 	}
 }
