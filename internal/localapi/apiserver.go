@@ -199,6 +199,14 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	return cfg
 }
 
+// handlerChain is upstream's chain of filters, in which limitPerRequester replaces the shared limit of concurrent requests.
+func handlerChain(api http.Handler, cfg *genericapiserver.Config) http.Handler {
+	unlimited := *cfg
+	unlimited.MaxRequestsInFlight = 0
+	unlimited.MaxMutatingRequestsInFlight = 0
+	return genericapiserver.DefaultBuildHandlerChain(limitPerRequester(warnOfMetricsServer(api), cfg), &unlimited)
+}
+
 func (s *Server) secureServing() (*genericapiserver.SecureServingInfo, error) {
 	ca, err := dynamiccertificates.NewStaticCAContent("client-ca", s.pki.CertPEM())
 	if err != nil {
