@@ -3,11 +3,13 @@ package criconfig
 import (
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -117,6 +119,12 @@ func CheckNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
 		return errors.New(reason.MayRunAsRoot("image will run as root " + where))
 	case user.UID == nil:
 		return errors.New(reason.MayRunAsRoot(fmt.Sprintf("image has non-numeric user (%s), cannot verify user is non-root %s", user.Name, where)))
+	}
+
+	// Some runtimes truncate a larger ID to 32 bits, which can make it 0.
+	if problems := validation.IsValidUserID(*user.UID); len(problems) > 0 {
+		return errors.New(reason.MayRunAsRoot(fmt.Sprintf("image has an invalid user id (%d). (Must be 1-(%d)): %s %s",
+			*user.UID, math.MaxInt32, strings.Join(problems, "; "), where)))
 	}
 	return nil
 }
