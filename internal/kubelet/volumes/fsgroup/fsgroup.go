@@ -5,9 +5,8 @@
 // remain and nothing is written to disk.
 //
 // Only the tree at the given path changes, whatever a pod does to it concurrently. Symlinks are
-// chowned but not followed, every change goes through a descriptor opened without following
-// symlinks, and mounts in the tree are skipped. Hard links cannot cross mounts, so a pod cannot use
-// one to reach a file outside its volume.
+// chowned but not followed, even if one replaces a file during the walk, and mounts in the tree
+// are skipped. Hard links cannot cross mounts, so a pod cannot use one to reach a file outside its volume.
 //
 // Calls may be concurrent, even for overlapping trees. Set walks with up to eight goroutines,
 // reports progress from one more, and waits for all of them.

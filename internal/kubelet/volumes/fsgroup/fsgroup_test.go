@@ -390,3 +390,25 @@ func TestReportProgress(t *testing.T) {
 		}
 	})
 }
+
+// A container that runs as root can replace a file between the stat and the chmod.
+func TestChangeFollowsNoSymlinkThatReplacedAFile(t *testing.T) {
+	outside := filepath.Join(t.TempDir(), "outside")
+	testkit.Must(t, os.WriteFile(outside, nil, 0o600))
+	volume := t.TempDir()
+	testkit.Must(t, os.Symlink(outside, filepath.Join(volume, "file")))
+	dir, err := os.Open(volume)
+	testkit.Must(t, err)
+	defer dir.Close()
+
+	var s setter
+	stale := unix.Statx_t{Mode: unix.S_IFREG | 0o600}
+	err = s.change(int(dir.Fd()), nameOf("file"), &stale)
+	t.Log("change:", err) // Whether a symlink's own mode can change depends on the kernel.
+
+	info, err := os.Stat(outside)
+	testkit.Must(t, err)
+	if got := info.Mode().Perm(); got != 0o600 {
+		t.Errorf("the file outside the volume has mode %o, want 600", got)
+	}
+}

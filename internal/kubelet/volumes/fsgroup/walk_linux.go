@@ -82,9 +82,9 @@ type walker struct {
 	fd    int
 	path  string
 	depth int
-	// private means that only root can replace the directory's entries, so a name refers to the
-	// same file across system calls. The directory becomes group-writable only after its entries
-	// have been changed.
+	// private means that only root can replace the directory's entries, so they are changed by name. A container
+	// that runs as root can then give a file the mode of another, which it could also do itself. The directory
+	// becomes group-writable only after its entries have been changed.
 	private bool
 	others  sync.WaitGroup
 	shared  atomic.Bool // other goroutines were started
@@ -279,8 +279,13 @@ func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 // chmodLegacy is chmodAt for kernels before 6.6.
 func chmodLegacy(fd int, name cname, mode uint32) error {
 	if name.String() != "" {
-		// The name is known not to be a symlink, and cannot be swapped because its directory is private.
-		return unix.Fchmodat(fd, name.String(), mode, 0)
+		// A container that runs as root can have replaced the entry with a symlink, which chmod would follow.
+		entry, err := openAt(fd, name, unix.O_PATH|unix.O_NOFOLLOW, inTree)
+		if err != nil {
+			return err
+		}
+		defer closeFD(entry)
+		fd = entry
 	}
 	// The /proc entry resolves to the same file, even for an O_PATH descriptor.
 	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), mode)
