@@ -18,11 +18,14 @@ classes:
     storageClass: false
     # Holdfast only. The same as storageClass.reclaimPolicy.
     # reclaimPolicy: Retain
+    # Holdfast only. With DeleteClaim, each node's token can list and delete all pods and claims of the cluster.
+    # lostVolumePolicy: Report
 
 # Holdfast only. Classes whose volumes are directories created on demand. Their
 # StorageClass is created unless storageClass is false. For example:
 #   - {name: scratch, hostDir: /var/lib/scratch, capacity: 100Gi}
 # docs/reference/volumes.md lists the keys.
+# With such a class, each node's token can list all pods and patch all claims of the cluster.
 directoryClasses: []
 
 # Labels for each new PV of a disk (not of a directory), and labels of the node to copy to it.
