@@ -113,7 +113,7 @@ const tagMovedFile = filesDir + "/tag-moved"
 
 // canUseLatest requires a node that pins images, which one from before 0.5.0 does not.
 func canUseLatest(m *model) bool {
-	pinsImages := m.installed == current || m.installed >= v050
+	pinsImages := !m.installed.before(v050)
 	return pinsImages && m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
 }
 

@@ -2,6 +2,7 @@ package lifetime
 
 import (
 	"maps"
+	"slices"
 )
 
 // A spec is what an application's manifest says.
@@ -40,11 +41,17 @@ const (
 	v060    version = "v0.6.0"
 	v070    version = "v0.7.0"
 	v080    version = "v0.8.0"
+	v090    version = "v0.9.0"
 	current version = "current" // the binary under test
 )
 
 // releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080} }
+func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080, v090} }
+
+// before reports whether v is older than a release. As text, v0.10.0 would sort before v0.9.0.
+func (v version) before(release version) bool {
+	return v != current && slices.Index(releases(), v) < slices.Index(releases(), release)
+}
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
@@ -105,7 +112,7 @@ func (m *model) released() bool { return m.binary != current }
 // awaitsUpgrade reports whether the application's pod must not be replaced yet. Releases up to 0.5.0 start
 // the new pod beside the old one unless the manifest is careful.
 func (m *model) awaitsUpgrade(a app) bool {
-	return m.released() && m.binary < v060 && a.hasData() && !m.manifests[a.name].careful
+	return m.binary.before(v060) && a.hasData() && !m.manifests[a.name].careful
 }
 
 // hasRecentFeatures reports whether the node runs 0.3.0 or later.
