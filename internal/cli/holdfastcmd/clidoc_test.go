@@ -36,7 +36,10 @@ func TestCommandReference(t *testing.T) {
 	root.InitDefaultCompletionCmd()
 	var b strings.Builder
 	b.WriteString(cliHead)
-	writeReference(&b, root)
+	uses := map[flagRow]int{}
+	countFlags(root, uses)
+	writeReference(&b, root, uses)
+	writeSharedFlags(&b, uses)
 
 	path := filepath.Join("..", "..", "..", "docs", "reference", "cli.md")
 	if *update {
@@ -72,7 +75,7 @@ func TestEveryCommandIsExplained(t *testing.T) {
 
 // writeReference writes cmd and its subcommands. The shells of the completion
 // command get no sections of their own.
-func writeReference(w io.Writer, cmd *cobra.Command) {
+func writeReference(w io.Writer, cmd *cobra.Command, uses map[flagRow]int) {
 	fmt.Fprintf(w, "\n## %s\n\n", cmd.CommandPath())
 	completion := cmd.Name() == "completion"
 	text := cmp.Or(cmd.Long, cmd.Short+".")
@@ -87,21 +90,38 @@ func writeReference(w io.Writer, cmd *cobra.Command) {
 	if cmd.Example != "" {
 		fmt.Fprintf(w, "\n```sh\n%s\n```\n", dedent(cmd.Example))
 	}
-	writeFlags(w, cmd)
+	writeFlags(w, cmd, uses)
 	if completion {
 		return
 	}
 	for _, sub := range cmd.Commands() {
 		if !sub.Hidden && sub.Name() != "help" {
-			writeReference(w, sub)
+			writeReference(w, sub, uses)
 		}
 	}
 }
 
-func writeFlags(w io.Writer, cmd *cobra.Command) {
-	var rows []string
-	flags := cmd.NonInheritedFlags()
-	flags.VisitAll(func(f *pflag.Flag) {
+// A flagRow is a row in a table of flags.
+type flagRow struct{ name, text string }
+
+// sharedFrom is the number of commands with the same flag from which the page describes it once.
+const sharedFrom = 4
+
+// countFlags counts the commands that have each flag.
+func countFlags(cmd *cobra.Command, uses map[flagRow]int) {
+	for _, row := range flagRows(cmd) {
+		uses[row]++
+	}
+	for _, sub := range cmd.Commands() {
+		if !sub.Hidden && cmd.Name() != "completion" {
+			countFlags(sub, uses)
+		}
+	}
+}
+
+func flagRows(cmd *cobra.Command) []flagRow {
+	var rows []flagRow
+	cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
 			return
 		}
@@ -117,13 +137,51 @@ func writeFlags(w io.Writer, cmd *cobra.Command) {
 		if f.DefValue != "" && f.DefValue != "false" {
 			def = "`" + f.DefValue + "`"
 		}
-		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |", cell(name), def, cell(escape(usage))))
+		rows = append(rows, flagRow{"`--" + f.Name + "`", fmt.Sprintf("| `%s` | %s | %s |", cell(name), def, cell(escape(usage)))})
 	})
-	if len(rows) == 0 {
-		return
+	return rows
+}
+
+// writeFlags describes the flags that no other table has, and says where the others are.
+func writeFlags(w io.Writer, cmd *cobra.Command, uses map[flagRow]int) {
+	var own, shared []string
+	overridesFields := false
+	for _, row := range flagRows(cmd) {
+		switch {
+		case cmd.Name() == "kubelet" && strings.Contains(row.text, "(overrides "):
+			overridesFields = true
+		case uses[row] >= sharedFrom:
+			shared = append(shared, row.name)
+		default:
+			own = append(own, row.text)
+		}
 	}
-	slices.Sort(rows)
-	fmt.Fprintf(w, "\n| flag | default | meaning |\n|---|---|---|\n%s\n", strings.Join(rows, "\n"))
+
+	writeTable(w, own)
+	if len(shared) > 0 {
+		fmt.Fprintf(w, "\n[Shared flags](#shared-flags): %s\n", strings.Join(shared, ", "))
+	}
+	if overridesFields {
+		fmt.Fprint(w, "\n[Kubelet configuration](kubelet-configuration.md) lists the flags that override a field, and `--help` explains them.\n")
+	}
+}
+
+func writeSharedFlags(w io.Writer, uses map[flagRow]int) {
+	var rows []string
+	for row, commands := range uses {
+		if commands >= sharedFrom {
+			rows = append(rows, row.text)
+		}
+	}
+	fmt.Fprint(w, "\n## Shared flags\n")
+	writeTable(w, rows)
+}
+
+func writeTable(w io.Writer, rows []string) {
+	if len(rows) > 0 {
+		slices.Sort(rows)
+		fmt.Fprintf(w, "\n| flag | default | meaning |\n|---|---|---|\n%s\n", strings.Join(rows, "\n"))
+	}
 }
 
 // escape keeps a browser from parsing <root-dir> as markup.
