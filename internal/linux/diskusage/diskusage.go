@@ -3,7 +3,7 @@
 // Like du -x, it counts allocated blocks rather than apparent sizes, includes directories, counts
 // hard-linked files once and does not cross mount points. It follows no symlinks and opens
 // everything relative to the parent's descriptor, so a concurrent rename cannot redirect it. Files
-// that vanish during the walk are skipped.
+// that vanish during the walk are skipped. Time and memory are linear in the size of the tree, whatever its depth.
 //
 // Measure starts up to Options.Workers goroutines and waits for them. It allocates little: some
 // tens of kilobytes for a hundred thousand files.
@@ -35,8 +35,7 @@ type Options struct {
 
 const defaultWorkers = 8
 
-// maxOpen limits the directories that a walk has open. Deeper directories are reopened from the
-// root.
+// maxOpen limits the directories that a walk has open. Deeper directories are reopened; see [cursor].
 const maxOpen = 128
 
 // Measure returns the usage of the tree at path. If path is a file or a symlink, only that is
@@ -85,11 +84,17 @@ type directory struct {
 	parent *directory // nil for the root
 	name   string     // relative to parent; NUL-terminated
 	device device     // set for the root only
+	depth  int        // 0 for the root
+	inode  uint64     // set once the directory has been opened
 
 	// walk.mu guards the fields below.
 	fd      int // negative if not open
 	waiting int // subdirectories not yet opened
 }
+
+// isDeep reports whether the worker that has counted d also counts its subdirectories. If workers took turns in
+// several deep trees, each turn would move a [cursor] all the way from one tree to the other.
+func (d *directory) isDeep() bool { return d.depth >= maxOpen }
 
 // A walk is the state of one Measure call.
 type walk struct {
@@ -101,7 +106,7 @@ type walk struct {
 	mu      sync.Mutex              // guards the fields below
 	changed sync.Cond               // signaled when the stack grows, pending reaches 0 or err is set
 	stack   []*directory            // discovered but not opened; LIFO keeps few directories open
-	pending int                     // number of directories that are on the stack or being counted
+	pending int                     // number of directories that are discovered and not yet counted
 	open    map[*directory]struct{} // directories that have a descriptor
 	linked  map[uint64]struct{}     // hard-linked inodes that have been counted
 	started int                     // number of workers
@@ -140,13 +145,15 @@ func (w *walk) next() *directory {
 	return d
 }
 
-// add records the usage of a directory and queues its subdirectories.
+// add records the usage of a directory and queues its subdirectories unless it is deep.
 func (w *walk) add(d *directory, used Usage, below []*directory) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.used.Bytes += used.Bytes
 	w.used.Inodes += used.Inodes
-	w.stack = append(w.stack, below...)
+	if !d.isDeep() {
+		w.stack = append(w.stack, below...)
+	}
 	// Add one worker at a time, so that a small tree needs only one thread.
 	if w.started < w.maxWorkers && len(w.stack) > w.started {
 		w.startLocked()

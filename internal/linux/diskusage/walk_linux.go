@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"runtime"
 	"slices"
+	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -61,9 +62,12 @@ type worker struct {
 	buffer [bufferSize]byte
 	// names has the NUL-terminated names of the current directory's subdirectories, one after another.
 	// ends has the offset at which each name ends.
-	names []byte
-	ends  []int
-	stat  unix.Statx_t
+	names  []byte
+	ends   []int
+	stat   unix.Statx_t
+	cursor cursor
+	// deep is the worker's own stack; see [directory.isDeep].
+	deep []*directory
 }
 
 func (w *walk) work() {
@@ -79,12 +83,26 @@ func (w *walk) work() {
 	}
 
 	counter := &worker{walk: w}
+	defer counter.cursor.reset()
 	for d := w.next(); d != nil; d = w.next() {
-		used, below, err := counter.count(d)
+		counter.process(d)
+	}
+}
+
+// process counts a directory, and all below it that is deep.
+func (w *worker) process(d *directory) {
+	w.deep = append(w.deep[:0], d)
+	for len(w.deep) > 0 && !w.aborted() {
+		d := w.deep[len(w.deep)-1]
+		w.deep = w.deep[:len(w.deep)-1]
+		used, below, err := w.count(d)
 		if err != nil && !errors.Is(err, errGone) {
 			w.fail(err)
 		}
 		w.add(d, used, below)
+		if d.isDeep() {
+			w.deep = append(w.deep, below...)
+		}
 	}
 }
 
@@ -213,7 +231,7 @@ func (w *worker) subdirs(parent *directory) []*directory {
 	start := 0
 	below := make([]*directory, len(w.ends))
 	for i, end := range w.ends {
-		all[i] = directory{parent: parent, name: names[start:end], fd: -1}
+		all[i] = directory{parent: parent, name: names[start:end], depth: parent.depth + 1, fd: -1}
 		below[i] = &all[i]
 		start = end
 	}
@@ -233,16 +251,17 @@ func (w *worker) enter(d *directory) (Usage, error) {
 	if (device{w.stat.Dev_major, w.stat.Dev_minor}) != w.device {
 		return Usage{}, errGone
 	}
+	d.inode = w.stat.Ino
 	return Usage{w.stat.Blocks * blockSize, 1}, nil
 }
 
-// openBelow opens a directory relative to its parent, or from the root if the parent was closed to
+// openBelow opens a directory relative to its parent, which it reopens if that was closed to
 // respect maxOpen.
 func (w *worker) openBelow(d *directory) (fd int, err error) {
 	if from := w.borrowFD(d.parent); from >= 0 {
 		fd, err = openDir(from, d.name)
-	} else {
-		fd, err = w.openFromRoot(d)
+	} else if err = w.cursor.moveTo(d.parent); err == nil {
+		fd, err = openDir(w.cursor.fd, d.name)
 	}
 	w.returnFD(d.parent)
 	switch {
@@ -250,36 +269,8 @@ func (w *worker) openBelow(d *directory) (fd int, err error) {
 		return fd, nil
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP), errors.Is(err, unix.EXDEV):
 		return -1, errGone
-	case errors.Is(err, errGone):
-		return -1, err
 	}
 	return -1, &fs.PathError{Op: "open", Path: d.path(), Err: err}
-}
-
-// openFromRoot opens a directory whose parent was closed. Only the root is guaranteed to stay open.
-func (w *worker) openFromRoot(d *directory) (fd int, err error) {
-	var chain []*directory // d and its ancestors, without the root
-	root := d
-	for root.parent != nil {
-		chain = append(chain, root)
-		root = root.parent
-	}
-	from := root.fd // the root's descriptor is constant during the walk
-	for i, c := range slices.Backward(chain) {
-		if w.aborted() {
-			err = errGone
-		} else {
-			fd, err = openDir(from, c.name)
-		}
-		if i < len(chain)-1 {
-			err = errors.Join(err, unix.Close(from))
-		}
-		if err != nil {
-			return -1, err
-		}
-		from = fd
-	}
-	return fd, nil
 }
 
 // openDir opens a subdirectory. It falls back to openat if the kernel or a seccomp filter rejects
@@ -326,12 +317,20 @@ func isDots(name []byte) bool {
 	return string(name) == ".\x00" || string(name) == "..\x00"
 }
 
-// path returns the path relative to the root, for error messages.
+// path returns the path relative to the root, for error messages. It omits the beginning of a very deep path.
 func (d *directory) path() string {
-	if d.parent == nil {
-		return "."
+	const maxNames = 16
+	var names []string
+	for ; d.parent != nil && len(names) < maxNames; d = d.parent {
+		names = append(names, d.name[:len(d.name)-1])
 	}
-	return d.parent.path() + "/" + d.name[:len(d.name)-1]
+	if d.parent == nil {
+		names = append(names, ".")
+	} else {
+		names = append(names, "...")
+	}
+	slices.Reverse(names)
+	return strings.Join(names, "/")
 }
 
 func (w *walk) aborted() bool {
