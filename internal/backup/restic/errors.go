@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os/exec"
+	"path"
 	"regexp"
 	"strings"
 )
@@ -133,6 +134,7 @@ func (m *messages) add(line []byte) {
 	if event.Type == "error" && m.tolerate != nil && m.tolerate(event.Item, text) {
 		return
 	}
+	diagnosis := m.clean(afterPath(text, event.Item))
 	if event.Item != "" && !strings.Contains(text, event.Item) {
 		text = event.Item + ": " + text
 	}
@@ -146,9 +148,9 @@ func (m *messages) add(line []byte) {
 	m.recent = append(m.recent, text)
 	m.recent = m.recent[max(len(m.recent)-maxRecent, 0):]
 
-	_, reason, isRetry := strings.Cut(text, " returned error, retrying after ")
+	_, reason, isRetry := strings.Cut(diagnosis, " returned error, retrying after ")
 	switch {
-	case trafficCapText.MatchString(text):
+	case trafficCapText.MatchString(diagnosis):
 		// A cap lasts for hours, and restic would go on to report the data that it cannot load as damaged.
 		m.abortWith(&Error{Cause: ErrTrafficLimit, Message: text})
 	case isRetry:
@@ -162,11 +164,22 @@ func (m *messages) add(line []byte) {
 		m.ignored = &Error{Message: strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")}
 	case strings.HasPrefix(text, "could not load snapshots"):
 		m.ignored = &Error{Cause: causeOf(text), Message: text}
-	case m.strict && event.Type == "error" && strings.Contains(text, "no space left"):
+	case m.strict && event.Type == "error" && strings.Contains(diagnosis, "no space left"):
 		m.abortWith(&Error{Cause: ErrFull, Message: text})
 	case m.strict && event.Type == "error":
 		m.abortWith(&Error{Cause: ErrFile, Message: text})
 	}
+}
+
+// afterPath returns what follows the path of a file in a message about that file. A pod chooses the path, which
+// must not make the failure of one file look like a failure of the storage. file may be empty.
+func afterPath(message, file string) string {
+	// The message may have the path in its relative form.
+	name := "/" + path.Base(file)
+	if i := strings.LastIndex(message, name); file != "" && i >= 0 {
+		return message[i+len(name):]
+	}
+	return message
 }
 
 // isStackFrame reports whether a line belongs to the stack trace that follows some of restic's errors.

@@ -37,6 +37,7 @@ func TestParseEnvironment(t *testing.T) {
 // TestFailures runs scripts in place of restic. Those that end with a sleep must be killed.
 func TestFailures(t *testing.T) {
 	const retry = `echo "Stat(<config/>) returned error, retrying after 1s: dial tcp: connection refused";`
+	const unreadable = `echo '{"message_type":"error","error":{"message":"read a/%[1]s: stale file handle"},"item":"/a/%[1]s"}'; exec sleep 3600`
 	for _, test := range []struct {
 		script string
 		want   error
@@ -51,6 +52,9 @@ func TestFailures(t *testing.T) {
 		{`echo "Load(<data/1>) returned error, retrying after 1s: download_cap_exceeded"; exec sleep 3600`, ErrTrafficLimit},
 		{`echo '{"message_type":"error","error":{"message":"Transaction cap exceeded"},"item":"/x"}'; exec sleep 3600`, ErrTrafficLimit},
 		{`echo '{"message_type":"error","error":{"message":"parts of x not found"},"item":"/x"}'; exec sleep 3600`, ErrFile},
+		{fmt.Sprintf(unreadable, "daily cap exceeded"), ErrFile},
+		{fmt.Sprintf(unreadable, "no space left"), ErrFile},
+		{fmt.Sprintf(unreadable, "a returned error, retrying after 1s: quota"), ErrFile},
 	} {
 		dir := t.TempDir()
 		cfg := Config{Binary: "/bin/sh", PasswordFile: filepath.Join(dir, "password"), EnvironmentFile: filepath.Join(dir, "env")}
