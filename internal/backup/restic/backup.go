@@ -34,10 +34,9 @@ type Backup struct {
 	Parent string
 	// InUse indicates that files may vanish while they are read, which is then no error.
 	InUse bool
-	// Omit lists paths relative to Mount, and OmitNames names, that are left out. A directory in Omit is
-	// stored empty.
-	Omit      []string
-	OmitNames []string
+	// Omit and Skip list paths, relative to Mount, that are left out. A directory in Omit is stored empty.
+	Omit []string
+	Skip []string
 
 	// Progress, if set, is called with each amount of data that has been processed.
 	Progress func(bytes int64)
@@ -140,8 +139,8 @@ func (b Backup) excludes() []string {
 		}
 		patterns = append(patterns, pattern)
 	}
-	for _, name := range b.OmitNames {
-		patterns = append(patterns, escapePattern(name))
+	for _, skipped := range b.Skip {
+		patterns = append(patterns, escapePattern(path.Join(b.DraftDir+b.Path, skipped)))
 	}
 	return patterns
 }

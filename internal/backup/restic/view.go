@@ -16,7 +16,7 @@ import (
 // A view shows restic the host's files, and one more mount at a path that the host does not have. restic
 // records the path at which it finds files, which must not depend on where they are stored.
 type view struct {
-	// mount is the additional mount, which is attached nowhere yet.
+	// mount is the additional mount, which is attached nowhere yet. restic can follow no link and open no device in it.
 	mount *os.File
 	// at is the absolute path at which restic sees the mount.
 	at string
@@ -51,6 +51,12 @@ func (v *view) enter(cmd *exec.Cmd) error {
 	}
 	if err := unix.MoveMount(int(v.mount.Fd()), "", unix.AT_FDCWD, root+v.at, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return os.NewSyscallError("move_mount", err)
+	}
+	// restic is root, and a pod may have just put a link in the place of a directory, or a device in the place of a
+	// file. mount(2) has these flags since Linux 5.10, whereas mount_setattr(2) would need 5.14.
+	const restricted = unix.MS_RDONLY | unix.MS_NOSYMFOLLOW | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC
+	if err := unix.Mount("", root+v.at, "", unix.MS_REMOUNT|unix.MS_BIND|restricted, ""); err != nil {
+		return os.NewSyscallError("remount", err)
 	}
 	cmd.SysProcAttr.Chroot = root
 	cmd.Dir = v.cwd

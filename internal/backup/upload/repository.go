@@ -163,14 +163,14 @@ func (r volumeRepository) Has(ctx context.Context, snapshot string) bool {
 func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (string, error) {
 	v := data.Volume
 	b := restic.Backup{
-		Path:      catalog.VolumePath(v.Claim),
-		Mount:     data.Mount,
-		Tags:      catalog.DataTags(r.Node.ID, string(v.ClaimUID)),
-		Parent:    data.Parent,
-		InUse:     data.Pass == claimdata.Live,
-		Omit:      data.Omit,
-		OmitNames: data.OmitNames,
-		Progress:  data.Progress,
+		Path:     catalog.VolumePath(v.Claim),
+		Mount:    data.Mount,
+		Tags:     catalog.DataTags(r.Node.ID, string(v.ClaimUID)),
+		Parent:   data.Parent,
+		InUse:    data.Pass == claimdata.Live,
+		Omit:     data.Omit,
+		Skip:     data.Internal,
+		Progress: data.Progress,
 	}
 	if data.Device != nil {
 		b.Path += "/" + claimdata.ImageName

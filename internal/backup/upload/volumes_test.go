@@ -47,6 +47,10 @@ func TestUnreadableClaimKeepsItsLastBackup(t *testing.T) {
 		"its directory is lost": {
 			func(h host) { testkit.Must(h.T, os.RemoveAll(filepath.Dir(h.Dir(db)))) }, "the data is missing",
 		},
+		"its directories are nested too deeply": {func(h host) {
+			h.SetApplications(control.Application{Name: "shop", Claims: []string{db, media}})
+			testkit.Must(h.T, os.MkdirAll(filepath.Join(h.Dir(db), strings.Repeat("d/", 1001)), 0o755))
+		}, "1000 levels"},
 		"its annotation is invalid": {func(h host) { h.Annotate(db, wellknown.Backup, "tyop") }, "tyop"},
 		"its pod cannot be frozen": {func(h host) {
 			h.SetApplications(control.Application{Name: "shop", Claims: []string{db}})

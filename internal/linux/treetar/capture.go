@@ -174,22 +174,12 @@ type original struct {
 
 func openTop(dir string) (*os.File, error) { return os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0) }
 
-// openOriginal takes one system call, whereas an os.Root would open each directory of the path.
 func openOriginal(top *os.File, r *record) (content, error) {
-	how := &unix.OpenHow{
-		Flags:   unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK | unix.O_CLOEXEC | unix.O_LARGEFILE,
-		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+	file, err := openBeneath(top, r.path)
+	if err != nil {
+		return nil, err
 	}
-	for {
-		fd, err := unix.Openat2(int(top.Fd()), r.path, how)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		if err != nil {
-			return nil, &os.PathError{Op: "openat2", Path: r.path, Err: err}
-		}
-		return original{os.NewFile(uintptr(fd), r.path), r.stamp}, nil
-	}
+	return original{file, r.stamp}, nil
 }
 
 // ReadAt returns errChanged unless the file still has its recorded stamp. A write stamps a file before a

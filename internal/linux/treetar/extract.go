@@ -2,6 +2,7 @@ package treetar
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -125,7 +126,9 @@ type builder struct {
 	root *os.Root
 	top  *os.File
 	// open is the stack of open directories. It starts with top.
-	open  []openDir
+	open []openDir
+	// path begins with the path of each open directory. They share it, so that memory grows only with the depth.
+	path  string
 	names accounts
 	// lost counts the attributes that could not be set. If it is nil, each of them is an error.
 	lost lossSummary
@@ -133,7 +136,7 @@ type builder struct {
 
 type openDir struct {
 	*os.File
-	path   string
+	end    int         // the length of its path, and 0 for the top
 	header *tar.Header // nil if the directory has no entry of its own
 }
 
@@ -152,7 +155,7 @@ func newBuilder(dir string) (*builder, error) {
 		b.close()
 		return nil, err
 	}
-	b.open = []openDir{{top, ".", header}}
+	b.open = []openDir{{File: top, header: header}}
 	return b, nil
 }
 
@@ -178,14 +181,7 @@ func localName(name string) (string, error) {
 	if !filepath.IsLocal(name) {
 		return "", errors.New("the path leads outside the volume")
 	}
-	if isWithin(name, stageDir) {
-		return "", errors.New("the name is reserved")
-	}
 	return name, nil
-}
-
-func isWithin(name, dir string) bool {
-	return dir == "." || name == dir || strings.HasPrefix(name, dir+"/")
 }
 
 // add creates one entry, in place of any earlier entry of that name. fill writes the content of a
@@ -230,8 +226,25 @@ func (b *builder) addDir(name string, h *tar.Header) error {
 	if err != nil {
 		return err
 	}
-	dir.header = h
+	dir.header = withoutName(h)
 	return nil
+}
+
+// withoutName returns a copy of a header that refers to none of the memory of its path.
+func withoutName(h *tar.Header) *tar.Header {
+	attributes := *h
+	attributes.Name = ""
+	// The strings of a PAX header are all parts of one string.
+	attributes.Uname = strings.Clone(h.Uname)
+	attributes.Gname = strings.Clone(h.Gname)
+	attributes.Xattrs = nil //nolint:staticcheck // the reader sets it
+	attributes.PAXRecords = map[string]string{}
+	for key, value := range h.PAXRecords {
+		if key != "path" {
+			attributes.PAXRecords[strings.Clone(key)] = strings.Clone(value)
+		}
+	}
+	return &attributes
 }
 
 func (b *builder) addHardLink(n node, name, linkname string) error {
@@ -301,14 +314,21 @@ func (n node) create(h *tar.Header, fill func(*os.File) error) error {
 
 // enter makes the directory name the innermost open one, creating it and its parents as needed.
 func (b *builder) enter(name string) (*openDir, error) {
-	for !isWithin(name, b.innermost().path) {
+	shared := sharedPrefix(b.path, name)
+	for b.innermost().end > shared {
 		if err := b.leave(); err != nil {
 			return nil, err
 		}
 	}
-	for parent := b.innermost(); parent.path != name; parent = b.innermost() {
-		next, _, _ := strings.Cut(strings.TrimPrefix(name, parent.path+"/"), "/")
-		dir, err := openChild(parent, next)
+	b.path = name
+	for name != "." && b.innermost().end < len(name) {
+		parent := b.innermost()
+		start := parent.end
+		if start > 0 {
+			start += len("/")
+		}
+		next, _, _ := strings.Cut(name[start:], "/")
+		dir, err := openChild(node{parent.File, strings.Clone(next)}, name[:start+len(next)])
 		if err != nil {
 			return nil, err
 		}
@@ -317,15 +337,28 @@ func (b *builder) enter(name string) (*openDir, error) {
 	return b.innermost(), nil
 }
 
+// sharedPrefix returns the length of the longest path that two clean paths both are or lead through.
+func sharedPrefix(a, b string) (length int) {
+	endsName := func(path string, i int) bool { return i == len(path) || path[i] == '/' }
+	for i := range min(len(a), len(b)) {
+		if a[i] != b[i] {
+			break
+		}
+		if endsName(a, i+1) && endsName(b, i+1) {
+			length = i + 1
+		}
+	}
+	return length
+}
+
 // A notDirError is returned for a directory whose name belongs to a file or a link.
 type notDirError struct{ path string }
 
 func (e *notDirError) Error() string { return e.path + " is not a directory" }
 
-// openChild opens a directory in parent, which it creates if necessary.
-func openChild(parent *openDir, name string) (openDir, error) {
-	n := node{parent.File, name}
-	dir := openDir{path: path.Join(parent.path, name)}
+// openChild opens the directory n, which has that path in the tree, and creates it if necessary.
+func openChild(n node, path string) (openDir, error) {
+	dir := openDir{end: len(path)}
 	err := unix.Mkdirat(n.dirFD(), n.name, 0o755)
 	existed := errors.Is(err, unix.EEXIST)
 	if err != nil && !existed {
@@ -334,7 +367,7 @@ func openChild(parent *openDir, name string) (openDir, error) {
 
 	dir.File, err = n.open(unix.O_RDONLY | unix.O_DIRECTORY)
 	if errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
-		return openDir{}, &notDirError{dir.path}
+		return openDir{}, &notDirError{path}
 	}
 	if err != nil {
 		return openDir{}, err
@@ -385,8 +418,9 @@ func (b *builder) leave() error {
 	if dir.header == nil {
 		return nil
 	}
-	if err := b.restore(node{dir.File, "."}, dir.path, dir.header); err != nil {
-		return fmt.Errorf("%s: %w", dir.path, err)
+	name := cmp.Or(b.path[:dir.end], ".")
+	if err := b.restore(node{dir.File, "."}, name, dir.header); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -183,14 +184,17 @@ func (i *Inventory) settledByPath() map[string]*record {
 // Such a call locks the inode. A search for data waits for that lock on ext4 and btrfs, and a read
 // waits for it on XFS. ZFS needs no wait, because it stamps the file after each part of a write.
 func (e *entry) awaitWrite() error {
-	// An os.File would add two system calls to these four.
-	fd, err := unix.Openat(e.dirFD(), e.name, unix.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	file, err := e.openContent()
 	if err != nil {
 		return err
 	}
-	_, _ = unix.Seek(fd, 0, unix.SEEK_DATA) // it fails for a file that is one hole
-	_, err = unix.Pread(fd, make([]byte, 1), 0)
-	return errors.Join(err, unix.Close(fd))
+	defer file.Close()
+	_, _ = file.Seek(0, unix.SEEK_DATA) // it fails for a file that is one hole
+	_, err = file.ReadAt(make([]byte, 1), 0)
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // Digest is equal for two inventories only if no file has changed between them. It is "" if that

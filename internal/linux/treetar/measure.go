@@ -33,6 +33,9 @@ type Survey struct {
 	Subvolumes bool
 	// Mounts are the mount points inside it, relative to its top. Their content is not part of it.
 	Mounts []string
+	// TooDeep matches [ErrTooDeep] if the tree cannot be copied for that reason. The survey then omits the files
+	// that exceed the limits.
+	TooDeep error
 }
 
 // Measure surveys a tree, which may be in use.
@@ -60,6 +63,7 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 		return nil
 	}
 	visitMount := func(path string) { s.Mounts = append(s.Mounts, path) }
-	err := walker{visit: visit, visitMount: visitMount, inUse: true}.walk(ctx, tree)
+	skipTooDeep := func(err error) { s.TooDeep = err }
+	err := walker{visit: visit, visitMount: visitMount, skipTooDeep: skipTooDeep, inUse: true}.walk(ctx, tree)
 	return s, err
 }

@@ -20,8 +20,8 @@ import (
 //   - If the old content cannot be moved out nevertheless, the swap is rolled back.
 //   - If two files need the same name, one of them is set aside with the old content.
 
-// conflictPrefix starts the name of a file that was set aside.
-const conflictPrefix = "holdfast-conflict-"
+// ConflictName returns an unused name for a file that is in the way of another.
+func ConflictName() string { return "holdfast-conflict-" + rand.Text() }
 
 // Occupies reports whether dir has anything at a relative path, or a file or symlink in place of one of its parents.
 func Occupies(dir, relative string) bool {
@@ -52,7 +52,7 @@ func (s *Stage) CheckFrom(dir string) error {
 			}
 		}
 	}
-	return errors.Join(s.checkMovable("."), mover{root, s.foreign}.checkMovable("."))
+	return errors.Join(s.checkMovable("."), mover{root: root, foreign: s.foreign}.checkMovable("."))
 }
 
 // checkMovable returns an error if a file that a swap renames in dir has an attribute that forbids that.
@@ -97,24 +97,24 @@ func (s *Stage) rollBack(origin string) error {
 			return err
 		}
 	}
-	if err := s.root.Remove(oldDir); err != nil {
+	if err := s.root.Remove(s.inStage(oldDir)); err != nil {
 		return err
 	}
 	if err := s.lock.Sync(); err != nil {
 		return err
 	}
-	return s.remove(stageDir)
+	return s.removeStage()
 }
 
 // moveBack durably returns the old content of dir to the tree.
 func (m mover) moveBack(dir string) error {
-	return inDir(m.root, path.Join(oldDir, dir), func(f *os.File) error {
+	return inDir(m.root, m.inStage(oldDir, dir), func(f *os.File) error {
 		names, err := f.Readdirnames(0)
 		if err != nil {
 			return err
 		}
 		for _, name := range names {
-			from, to := path.Join(oldDir, dir, name), path.Join(dir, name)
+			from, to := m.inStage(oldDir, dir, name), path.Join(dir, name)
 			if m.isDir(from) && m.isDir(to) {
 				err = errors.Join(m.moveBack(to), m.root.Remove(from))
 			} else {
@@ -158,23 +158,18 @@ func (m mover) ensureDir(name string) error {
 
 // setAside moves a file to the old content, under an unused name.
 func (m mover) setAside(name string) error {
-	return m.root.Rename(name, path.Join(oldDir, conflictPrefix+rand.Text()))
+	return m.root.Rename(name, m.inStage(oldDir, ConflictName()))
 }
 
 // removeCompleted removes the stage of a completed swap. If that has protected files, it is moved to the tree's
 // trash, so that the swap does not appear to be unfinished.
 func (s *Stage) removeCompleted() error {
-	// incoming is removed first. If foreignFile were removed before it, HasLegacyStage could be true
-	// after a crash.
-	err := s.remove(incomingDir)
-	if err == nil {
-		err = s.remove(stageDir)
-	}
+	err := s.removeStage()
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
 	rest := path.Join(TrashName, "undeletable-"+rand.Text())
-	if s.root.MkdirAll(TrashName, 0o700) != nil || s.root.Rename(stageDir, rest) != nil {
+	if s.root.MkdirAll(TrashName, 0o700) != nil || s.root.Rename(s.stage, rest) != nil {
 		return err
 	}
 	return fmt.Errorf("the new data is in place, but some former files cannot be erased: %w: remove %s", err, filepath.Join(s.dir, rest))

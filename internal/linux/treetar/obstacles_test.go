@@ -13,8 +13,8 @@ import (
 
 func wantContent(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
-	if diff := cmp.Diff(want, filesIn(t, dir)); diff != "" || HasStage(dir) {
-		t.Errorf("stage left: %t\n%s", HasStage(dir), diff)
+	if diff := cmp.Diff(want, filesIn(t, dir)); diff != "" || hasStage(dir) {
+		t.Errorf("stage left: %t\n%s", hasStage(dir), diff)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestObstacleLeavesBothTreesUnchanged(t *testing.T) {
 			createFiles(t, dir, "a", "b/mount", "media/a", "media/b", "media/thumbs/a")
 			createFiles(t, from, "b", "media/c")
 			oldContent, newContent := filesIn(t, dir), filesIn(t, from)
-			stage, err := NewStage(Tree{Dir: dir, Foreign: []string{"media/thumbs"}})
+			stage, err := NewStage(Tree{Dir: dir, Foreign: []string{"media/thumbs"}}, testID)
 			must(t, err)
 			if commit(t, stage, from) == nil {
 				t.Error("the swap has succeeded")
@@ -74,19 +74,19 @@ func TestObstacleLeavesBothTreesUnchanged(t *testing.T) {
 
 func TestRecoverLosesNothingInConflicts(t *testing.T) {
 	shapes := []string{"a", "a/file", "a/file/below"}
-	for _, other := range []string{oldDir, incomingDir} {
+	for _, other := range []string{stageOld, stageIncoming} {
 		for _, foreign := range [][]string{nil, {"a/mount"}} {
 			for _, present := range shapes {
 				for _, staged := range shapes {
 					top := t.TempDir()
 					dir := filepath.Join(top, "tree")
-					want := []string{present, other + "/" + staged, oldDir + "/z"}
-					if other == oldDir {
-						want = append(want, newDir+"/z")
+					want := []string{present, other + "/" + staged, stageOld + "/z"}
+					if other == stageOld {
+						want = append(want, stageNew+"/z")
 					}
-					createFiles(t, dir, want...)
-					err := Recover(Tree{Dir: dir, Foreign: foreign}, func(old string) error { return os.Rename(old, filepath.Join(top, "old")) })
-					if got := filesIn(t, top); err != nil || HasStage(dir) || len(got) != len(want) {
+					createFiles(t, dir, append(want, stageMarker)...)
+					err := Recover(Tree{Dir: dir, Foreign: foreign}, testID, func(old string) error { return os.Rename(old, filepath.Join(top, "old")) })
+					if got := filesIn(t, top); err != nil || hasStage(dir) || len(got) != len(want) {
 						t.Errorf("%q around %q: got %v, %v", want, foreign, got, err)
 					}
 				}
@@ -99,10 +99,10 @@ func TestObstacleToErasingLeavesNoStage(t *testing.T) {
 	dir := t.TempDir()
 	createFiles(t, dir, "a/b")
 	protect(t, filepath.Join(dir, "a/b"))
-	stage, err := NewStage(Tree{Dir: dir})
+	stage, err := NewStage(Tree{Dir: dir}, testID)
 	must(t, err)
-	createFiles(t, stage.Dir(), "new", stageDir+"/a")
-	if err := stage.Commit(noRescue); HasStage(dir) || filesIn(t, dir)["new"] == "" {
+	createFiles(t, stage.Dir(), "new")
+	if err := stage.Commit(noRescue); hasStage(dir) || filesIn(t, dir)["new"] == "" {
 		t.Errorf("the swap is unfinished: %v", err)
 	}
 }

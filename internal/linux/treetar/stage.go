@@ -1,8 +1,6 @@
 package treetar
 
 import (
-	"archive/tar"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -10,7 +8,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -27,58 +24,59 @@ import (
 //	incoming, old   the new content is being moved into place
 //
 // Creating old commits the replacement. Recover completes a stage that has old, and discards a
-// stage that does not.
+// stage that does not. These names mean nothing in a directory that its [StageID] does not identify.
 const (
-	stageDir    = ".holdfast-import"
-	newDir      = stageDir + "/new"
-	oldDir      = stageDir + "/old"
-	incomingDir = stageDir + "/incoming"
+	newDir      = "new"
+	oldDir      = "old"
+	incomingDir = "incoming"
 	// foreignFile has the foreign paths of the tree, as JSON; see [Tree.Foreign].
-	foreignFile = stageDir + "/foreign.json"
-	// foreignLimit bounds that file, which a pod could have written.
+	foreignFile = "foreign.json"
+	// foreignLimit bounds that file.
 	foreignLimit = 1 << 20
 
 	lostAndFound = "lost+found" // every ext4 has one
 )
 
-// TrashName is the name of a directory with replaced data. Like a stage, it is not part of the tree that it is in.
+// TrashName is the name of a directory with replaced data. Like a stage, it is an ordinary part of a tree unless
+// the caller knows otherwise; see [Tree.Internal].
 const TrashName = ".holdfast-trash"
 
 // ErrBusy is returned for a tree whose content another process is replacing.
 var ErrBusy = errors.New("another import or restore of it is in progress")
 
-// IsEmpty reports whether a tree contains no data. What a filesystem or an abandoned stage put
-// there does not count, nor do the directories that lead to its foreign paths.
+// IsEmpty reports whether a tree contains no data. What a filesystem put there does not count, nor do
+// its foreign and internal paths, or the directories that lead to them.
 func IsEmpty(tree Tree) (bool, error) {
 	root, err := os.OpenRoot(tree.Dir)
 	if err != nil {
 		return false, err
 	}
 	defer root.Close() //nolint:errcheck // nothing is written
-	if exists(root, oldDir) {
-		return false, nil
-	}
-	return mover{root, tree.Foreign}.isEmpty(".")
+	return newMover(root, tree, "").isEmpty(".")
 }
 
 // A Stage contains the new content of a tree. The caller must call either Commit or Discard.
 type Stage struct {
 	mover
+	id   StageID
 	dir  string
 	lock filelock.Lock
 }
 
-// NewStage creates an empty stage in a tree that no pod uses. The caller has called Recover.
-func NewStage(tree Tree) (*Stage, error) {
+// NewStage creates an empty stage in a tree that no pod uses. The caller has called Recover for earlier stages.
+func NewStage(tree Tree, id StageID) (*Stage, error) {
 	root, err := os.OpenRoot(tree.Dir)
 	if err != nil {
 		return nil, err
 	}
-	s := &Stage{mover: mover{root, tree.Foreign}, dir: tree.Dir}
+	s := &Stage{mover: newMover(root, tree, StageName), id: id, dir: tree.Dir}
+	if exists(root, StageName) {
+		s.stage = id.spareName()
+	}
 	// The attributes are read first, because the stage changes the time of the directory.
 	attributes, err := attributesAt(root, ".")
 	if err == nil {
-		err = root.Mkdir(stageDir, 0o700)
+		err = root.Mkdir(s.stage, 0o700)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		err = ErrBusy
@@ -91,9 +89,12 @@ func NewStage(tree Tree) (*Stage, error) {
 		return nil, errors.Join(err, root.Close())
 	}
 
-	err = root.Mkdir(newDir, 0o700)
+	err = root.WriteFile(s.inStage(id.marker()), nil, 0o600)
 	if err == nil {
-		err = setAttributesAt(root, newDir, attributes)
+		err = root.Mkdir(s.inStage(newDir), 0o700)
+	}
+	if err == nil {
+		err = setAttributesAt(root, s.inStage(newDir), attributes)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Discard())
@@ -101,9 +102,12 @@ func NewStage(tree Tree) (*Stage, error) {
 	return s, nil
 }
 
+// Keep adds foreign paths, for what has appeared in the tree since NewStage.
+func (s *Stage) Keep(paths []string) { s.foreign = append(s.foreign, paths...) }
+
 // acquire locks the stage directory. The error is ErrBusy if another process has locked it.
 func (s *Stage) acquire() error {
-	dir, err := s.root.OpenFile(stageDir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	dir, err := s.root.OpenFile(s.stage, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -115,11 +119,11 @@ func (s *Stage) acquire() error {
 }
 
 // Dir returns the directory for the new content.
-func (s *Stage) Dir() string { return filepath.Join(s.dir, newDir) }
+func (s *Stage) Dir() string { return filepath.Join(s.dir, s.stage, newDir) }
 
 // Collides reports whether the new content has data at a foreign path, which Commit would drop.
 func (s *Stage) Collides(foreign string) (bool, error) {
-	info, err := s.root.Lstat(path.Join(newDir, foreign))
+	info, err := s.root.Lstat(s.inStage(newDir, foreign))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
 		return false, nil
@@ -128,13 +132,13 @@ func (s *Stage) Collides(foreign string) (bool, error) {
 	case !info.IsDir():
 		return true, nil
 	}
-	names, err := mover{root: s.root}.movableNames(path.Join(newDir, foreign), foreign)
+	names, err := mover{root: s.root}.movableNames(s.inStage(newDir, foreign), foreign)
 	return len(names) > 0, err
 }
 
 // Discard removes the stage, and leaves the tree unchanged.
 func (s *Stage) Discard() error {
-	err := s.remove(stageDir)
+	err := s.removeStage()
 	return errors.Join(err, s.close())
 }
 
@@ -143,7 +147,17 @@ func (s *Stage) close() error {
 	return errors.Join(err, s.root.Close())
 }
 
-// remove removes a directory of the stage, or the stage itself.
+// removeStage removes the marker last, so that Recover finds whatever a crash leaves of the stage.
+func (s *Stage) removeStage() error {
+	for _, name := range []string{incomingDir, oldDir, newDir, foreignFile} {
+		if err := s.remove(s.inStage(name)); err != nil {
+			return err
+		}
+	}
+	return s.remove(s.stage)
+}
+
+// remove removes a file or directory of the stage, or the stage itself.
 func (s *Stage) remove(name string) error {
 	return inDir(s.root, path.Dir(name), func(parent *os.File) error {
 		return filetree.Remove(node{parent, path.Base(name)}.procPath())
@@ -154,14 +168,14 @@ func (s *Stage) remove(name string) error {
 // elsewhere. Whatever remains in the stage afterwards is deleted.
 type Rescue func(old string) error
 
-// Commit replaces the content of the tree by that of the stage. If [IsCommitted] is true after a failure
+// Commit replaces the content of the tree by that of the stage. If [StageID.IsCommitted] is true after a failure
 // or an interruption, the tree may be incomplete until Recover is called.
 func (s *Stage) Commit(rescue Rescue) error {
-	if err := s.Check(); err != nil {
+	if err := s.prepare(s.Dir()); err != nil {
 		return errors.Join(err, s.Discard())
 	}
 	err := s.begin()
-	if err != nil && !exists(s.root, oldDir) {
+	if err != nil && !exists(s.root, s.inStage(oldDir)) {
 		// The new content may be what has filled the disk.
 		return errors.Join(err, s.Discard())
 	}
@@ -187,20 +201,33 @@ func (s *Stage) CommitFrom(dir string, rescue Rescue) error {
 // adopt commits the stage and only then moves dir into it, because Recover deletes the content of a stage that is
 // not committed. Recover moves nothing for a committed stage without new content.
 func (s *Stage) adopt(dir string) error {
-	if err := s.CheckFrom(dir); err != nil {
+	if err := s.prepare(dir); err != nil {
 		return err
 	}
-	if err := s.root.Remove(newDir); err != nil {
+	if err := s.root.Remove(s.inStage(newDir)); err != nil {
 		return err
 	}
 	if err := s.begin(); err != nil {
 		return err
 	}
 	err := os.Rename(dir, s.Dir())
-	if exists(s.root, newDir) {
+	if exists(s.root, s.inStage(newDir)) {
 		return nil // A file server may report an error for a rename that it has done.
 	}
 	return err
+}
+
+// prepare checks that the new content in dir can be moved into place, and frees the stage's name if that
+// content needs it.
+func (s *Stage) prepare(dir string) error {
+	if err := s.CheckFrom(dir); err != nil || !Occupies(dir, s.stage) {
+		return err
+	}
+	if err := s.root.Rename(s.stage, s.id.spareName()); err != nil {
+		return err
+	}
+	s.stage = s.id.spareName()
+	return nil
 }
 
 // begin durably records the decision to replace the content.
@@ -209,13 +236,13 @@ func (s *Stage) begin() error {
 	if err != nil {
 		return err
 	}
-	if err := s.root.WriteFile(foreignFile, data, 0o600); err != nil {
+	if err := s.root.WriteFile(s.inStage(foreignFile), data, 0o600); err != nil {
 		return err
 	}
 	if err := unix.Syncfs(int(s.lock.Fd())); err != nil {
 		return os.NewSyscallError("syncfs", err)
 	}
-	if err := s.root.Mkdir(oldDir, 0o700); err != nil {
+	if err := s.root.Mkdir(s.inStage(oldDir), 0o700); err != nil {
 		return err
 	}
 	return s.lock.Sync()
@@ -224,7 +251,7 @@ func (s *Stage) begin() error {
 // swap completes a stage that this process has committed, or rolls it back. Recover cannot roll back, because it
 // does not know the origin of the new content.
 func (s *Stage) swap(origin string, rescue Rescue) error {
-	if err := s.moveOut(); err != nil && exists(s.root, newDir) {
+	if err := s.moveOut(); err != nil && exists(s.root, s.inStage(newDir)) {
 		return errors.Join(err, s.rollBack(origin))
 	}
 	return s.complete(rescue)
@@ -237,19 +264,30 @@ func (s *Stage) moveOut() error {
 	if err != nil {
 		return err
 	}
-	if err := s.moveAll(".", oldDir, "."); err != nil {
+	if err := s.moveAll(".", s.inStage(oldDir), "."); err != nil {
 		return err
 	}
-	if err := setAttributesAt(s.root, oldDir, attributes); err != nil {
+	if err := setAttributesAt(s.root, s.inStage(oldDir), attributes); err != nil {
 		return err
 	}
-	return s.root.Rename(newDir, incomingDir)
+	return s.root.Rename(s.inStage(newDir), s.inStage(incomingDir))
+}
+
+// moveIn moves the new content into place.
+func (s *Stage) moveIn() error {
+	// If the tree's trash has a name that the new content has too, the new content gets another name.
+	if namesake := s.inStage(incomingDir, TrashName); s.isForeign(TrashName) && exists(s.root, namesake) {
+		if err := s.root.Rename(namesake, ConflictName()); err != nil {
+			return err
+		}
+	}
+	return s.moveAll(s.inStage(incomingDir), ".", ".")
 }
 
 // complete moves the old content out and the new content in, and removes the stage. It can be
 // repeated after a crash at any point.
 func (s *Stage) complete(rescue Rescue) error {
-	if exists(s.root, newDir) {
+	if exists(s.root, s.inStage(newDir)) {
 		if err := s.moveOut(); err != nil {
 			return err
 		}
@@ -257,16 +295,16 @@ func (s *Stage) complete(rescue Rescue) error {
 
 	// top is the directory whose attributes the tree must get. If incoming is gone, an earlier attempt
 	// has already moved the new content into place.
-	top := "."
-	if exists(s.root, incomingDir) {
-		top = incomingDir
+	top, incoming := ".", s.inStage(incomingDir)
+	if exists(s.root, incoming) {
+		top = incoming
 	}
 	attributes, err := attributesAt(s.root, top)
 	if err != nil {
 		return err
 	}
-	if top == incomingDir {
-		if err := s.moveAll(incomingDir, ".", "."); err != nil {
+	if top == incoming {
+		if err := s.moveIn(); err != nil {
 			return err
 		}
 		if err := setAttributesAt(s.root, ".", attributes); err != nil {
@@ -274,7 +312,7 @@ func (s *Stage) complete(rescue Rescue) error {
 		}
 	}
 
-	if err := rescue(filepath.Join(s.dir, oldDir)); err != nil {
+	if err := rescue(filepath.Join(s.dir, s.stage, oldDir)); err != nil {
 		return err
 	}
 	if err := s.removeCompleted(); err != nil {
@@ -284,44 +322,12 @@ func (s *Stage) complete(rescue Rescue) error {
 	return s.root.Chtimes(".", attributes.AccessTime, attributes.ModTime)
 }
 
-// HasStage reports whether Recover has anything to do in dir.
-func HasStage(dir string) bool {
-	info, err := os.Lstat(filepath.Join(dir, stageDir))
-	return err == nil && info.IsDir()
-}
-
-// IsCommitted reports whether dir has a replacement that is committed and not complete. Its content
-// may then be a mixture of the old and the new.
-func IsCommitted(dir string) bool {
-	info, err := os.Lstat(filepath.Join(dir, oldDir))
-	return err == nil && info.IsDir()
-}
-
-// StagedSpace returns the bytes that Recover frees by discarding a stage that was never committed.
-func StagedSpace(ctx context.Context, dir string) (int64, error) {
-	if !HasStage(dir) || IsCommitted(dir) {
-		return 0, nil
-	}
-	survey, err := Measure(ctx, Tree{Dir: filepath.Join(dir, stageDir)})
-	return survey.Space, err
-}
-
-// HasLegacyStage reports whether dir has a replacement that Holdfast 0.3.0 committed and did not
-// complete. That release let pods start on such a tree, so its files may be much newer than the stage.
-func HasLegacyStage(dir string) bool {
-	_, errOld := os.Lstat(filepath.Join(dir, oldDir))
-	_, errRecord := os.Lstat(filepath.Join(dir, foreignFile))
-	_, errNew := os.Lstat(filepath.Join(dir, newDir))
-	_, errIncoming := os.Lstat(filepath.Join(dir, incomingDir))
-	hasNewContent := errNew == nil || errIncoming == nil
-	return errOld == nil && hasNewContent && errors.Is(errRecord, fs.ErrNotExist)
-}
-
-// Recover completes or discards the replacement of a tree's content that a crash has interrupted.
-// Afterwards the tree has all of its old content or all of its new. The error is ErrBusy if the
-// replacement is still running.
-func Recover(tree Tree, rescue Rescue) error {
-	if !HasStage(tree.Dir) {
+// Recover completes or discards the replacement of a tree's content that a crash has interrupted, if the tree
+// has the stage with that ID. Afterwards the tree has all of its old content or all of its new. The error is
+// ErrBusy if the replacement is still running.
+func Recover(tree Tree, id StageID, rescue Rescue) error {
+	name := id.Find(tree.Dir)
+	if name == "" {
 		return nil
 	}
 	root, err := os.OpenRoot(tree.Dir)
@@ -329,22 +335,22 @@ func Recover(tree Tree, rescue Rescue) error {
 		return err
 	}
 
-	s := &Stage{mover: mover{root, tree.Foreign}, dir: tree.Dir}
+	s := &Stage{mover: newMover(root, tree, name), id: id, dir: tree.Dir}
 	if err := s.acquire(); err != nil {
 		return errors.Join(err, root.Close())
 	}
 	// A replacement that was never committed has not touched the old content.
-	if info, err := root.Lstat(oldDir); err != nil || !info.IsDir() {
+	if !s.isDir(s.inStage(oldDir)) {
 		return s.Discard()
 	}
-	s.foreign = slices.Concat(s.foreign, s.recordedForeign())
+	s.Keep(s.recordedForeign())
 	err = s.complete(rescue)
 	return errors.Join(err, s.close())
 }
 
-// recordedForeign returns the paths that begin has recorded. 0.3.0 recorded none.
+// recordedForeign returns the paths that begin has recorded.
 func (s *Stage) recordedForeign() []string {
-	file, err := s.root.OpenFile(foreignFile, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	file, err := s.root.OpenFile(s.inStage(foreignFile), os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil
 	}
@@ -354,177 +360,4 @@ func (s *Stage) recordedForeign() []string {
 		return nil
 	}
 	return foreign
-}
-
-// A mover moves the content of a tree between its top and its stage, around the foreign paths. The
-// directories that lead to those paths stay where they are, and their content is moved instead.
-type mover struct {
-	root    *os.Root
-	foreign []string
-}
-
-// isForeign reports whether a path of the tree is never moved.
-func (m mover) isForeign(name string) bool {
-	return name == stageDir || name == TrashName || slices.Contains(m.foreign, name)
-}
-
-// foreignAncestorsIn returns the names of the subdirectories of dir that lead to a foreign path. dir
-// is relative to the top of the tree.
-func (m mover) foreignAncestorsIn(dir string) (names []string) {
-	for _, foreign := range m.foreign {
-		for ancestor := path.Dir(foreign); ancestor != "." && ancestor != "/"; ancestor = path.Dir(ancestor) {
-			if path.Dir(ancestor) != dir || m.isForeign(ancestor) {
-				continue
-			}
-			if name := path.Base(ancestor); !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
-}
-
-// moveAll durably moves the content of one directory to another. dir is the path that this content has
-// when it is in place in the tree, and is what the foreign paths are compared with. For example, from
-// may be "a/b" in the stage's directory incoming, and then both to and dir are "a/b".
-func (m mover) moveAll(from, to, dir string) error {
-	for {
-		names, err := m.movableNames(from, dir)
-		if err != nil {
-			return err
-		}
-		if len(names) == 0 {
-			break
-		}
-		for _, name := range names {
-			if path.Join(to, name) == lostAndFound {
-				// The new content brings its own lost+found. If the old one is not empty, it is set aside.
-				_ = m.root.Remove(lostAndFound)
-			}
-			if err := m.move(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
-				return err
-			}
-		}
-	}
-
-	for _, name := range m.foreignAncestorsIn(dir) {
-		if err := m.moveAncestor(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
-			return err
-		}
-	}
-	return inDir(m.root, to, (*os.File).Sync)
-}
-
-// moveAncestor is moveAll for a directory that leads to a foreign path, and that may be missing on
-// either side.
-func (m mover) moveAncestor(from, to, dir string) error {
-	if !m.isDir(from) {
-		return nil
-	}
-	attributes, err := attributesAt(m.root, from)
-	if err != nil {
-		return err
-	}
-	if err := m.ensureDir(to); err != nil {
-		return err
-	}
-	if err := m.moveAll(from, to, dir); err != nil {
-		return err
-	}
-	return setAttributesAt(m.root, to, attributes)
-}
-
-func (m mover) isDir(name string) bool {
-	info, err := m.root.Lstat(name)
-	return err == nil && info.IsDir()
-}
-
-// isEmpty reports whether a directory of the tree contains no data.
-func (m mover) isEmpty(dir string) (bool, error) {
-	names, err := m.movableNames(dir, dir)
-	if err != nil || len(names) > 0 {
-		return false, err
-	}
-	for _, name := range m.foreignAncestorsIn(dir) {
-		child := path.Join(dir, name)
-		if !m.isDir(child) {
-			continue
-		}
-		if empty, err := m.isEmpty(child); err != nil || !empty {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-// movableNames returns a batch of the names that can be moved out of the directory at. dir is the path
-// of that content in the tree, as for moveAll. The result is empty only if no such name is left.
-func (m mover) movableNames(at, dir string) (names []string, _ error) {
-	ancestors := m.foreignAncestorsIn(dir)
-	stays := func(name string) bool {
-		switch {
-		case m.isForeign(path.Join(dir, name)):
-			return true
-		case slices.Contains(ancestors, name):
-			return m.isDir(path.Join(at, name))
-		case at != ".":
-			return false
-		default:
-			return m.isEmptyLostAndFound(name)
-		}
-	}
-	err := inDir(m.root, at, func(f *os.File) error {
-		for len(names) == 0 {
-			batch, err := f.Readdirnames(dirBatch)
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			names = slices.DeleteFunc(batch, stays)
-		}
-		return nil
-	})
-	return names, err
-}
-
-func (m mover) isEmptyLostAndFound(name string) bool {
-	if name != lostAndFound || !m.isDir(name) {
-		return false
-	}
-	names, err := m.movableNames(name, name)
-	return err == nil && len(names) == 0
-}
-
-func attributesAt(root *os.Root, dir string) (h *tar.Header, err error) {
-	err = inDir(root, dir, func(f *os.File) error {
-		h, err = attributesOf(f)
-		return err
-	})
-	return h, err
-}
-
-func setAttributesAt(root *os.Root, dir string, h *tar.Header) error {
-	return inDir(root, dir, func(f *os.File) error {
-		n := node{f, "."}
-		if err := n.removeACLs(); err != nil {
-			return err
-		}
-		return n.setAttributes(h)
-	})
-}
-
-func exists(root *os.Root, name string) bool {
-	_, err := root.Lstat(name)
-	return err == nil
-}
-
-func inDir(root *os.Root, dir string, use func(*os.File) error) error {
-	f, err := root.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return use(f)
 }

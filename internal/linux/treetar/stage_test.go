@@ -2,6 +2,7 @@ package treetar
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -9,6 +10,22 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 )
+
+// testID identifies the stages of all tests.
+const testID StageID = "TEST"
+
+// The paths in a stage.
+const (
+	stageMarker   = StageName + "/id-TEST"
+	stageNew      = StageName + "/" + newDir
+	stageOld      = StageName + "/" + oldDir
+	stageIncoming = StageName + "/" + incomingDir
+	stageForeign  = StageName + "/" + foreignFile
+)
+
+func hasStage(dir string) bool {
+	return isPresent(filepath.Join(dir, StageName)) || testID.Find(dir) != ""
+}
 
 func noRescue(string) error { return nil }
 
@@ -43,19 +60,26 @@ func TestRecover(t *testing.T) {
 		files []string
 		want  map[string]string
 	}{
-		"writing the new":       {[]string{"a", "b", newDir + "/a"}, oldContent},
-		"moving the old":        {[]string{oldDir + "/a", "b", newDir + "/a", newDir + "/c"}, map[string]string{"a": newDir + "/a", "c": newDir + "/c"}},
-		"moving the new":        {[]string{oldDir + "/a", oldDir + "/b", "a", incomingDir + "/c"}, map[string]string{"a": "a", "c": incomingDir + "/c"}},
-		"deleting the old":      {[]string{oldDir + "/b", "a", "c"}, map[string]string{"a": "a", "c": "c"}},
-		"after the old is gone": {[]string{foreignFile, "a", "c"}, map[string]string{"a": "a", "c": "c"}},
-		"without a stage":       {[]string{"a", "b"}, oldContent},
+		"writing the new":       {[]string{"a", "b", stageNew + "/a"}, oldContent},
+		"moving the old":        {[]string{stageOld + "/a", "b", stageNew + "/a", stageNew + "/c"}, map[string]string{"a": stageNew + "/a", "c": stageNew + "/c"}},
+		"moving the new":        {[]string{stageOld + "/a", stageOld + "/b", "a", stageIncoming + "/c"}, map[string]string{"a": "a", "c": stageIncoming + "/c"}},
+		"deleting the old":      {[]string{stageOld + "/b", "a", "c"}, map[string]string{"a": "a", "c": "c"}},
+		"after the old is gone": {[]string{stageForeign, "a", "c"}, map[string]string{"a": "a", "c": "c"}},
+		"with only the marker":  {[]string{"a", "b"}, oldContent},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			createFiles(t, dir, test.files...)
-			must(t, Recover(Tree{Dir: dir}, noRescue))
-			if diff := cmp.Diff(filesIn(t, dir), test.want); diff != "" || HasStage(dir) {
-				t.Errorf("stage left: %t\n%s", HasStage(dir), diff)
+			unmarked := filesIn(t, dir)
+			must(t, Recover(Tree{Dir: dir}, testID, noRescue))
+			if diff := cmp.Diff(filesIn(t, dir), unmarked); diff != "" {
+				t.Errorf("without the marker:\n%s", diff)
+			}
+
+			createFiles(t, dir, stageMarker)
+			must(t, Recover(Tree{Dir: dir}, testID, noRescue))
+			if diff := cmp.Diff(filesIn(t, dir), test.want); diff != "" || hasStage(dir) {
+				t.Errorf("stage left: %t\n%s", hasStage(dir), diff)
 			}
 		})
 	}
@@ -63,13 +87,10 @@ func TestRecover(t *testing.T) {
 
 func TestRecoverLeavesRunningImport(t *testing.T) {
 	tree := Tree{Dir: t.TempDir()}
-	stage, err := NewStage(tree)
+	stage, err := NewStage(tree, testID)
 	must(t, err)
-	if err := Recover(tree, noRescue); !errors.Is(err, ErrBusy) {
+	if err := Recover(tree, testID, noRescue); !errors.Is(err, ErrBusy) {
 		t.Errorf("Recover: got %v, want %v", err, ErrBusy)
-	}
-	if _, err := NewStage(tree); !errors.Is(err, ErrBusy) {
-		t.Errorf("NewStage: got %v, want %v", err, ErrBusy)
 	}
 	must(t, stage.Discard())
 }
@@ -79,13 +100,13 @@ func TestForeignPathsStay(t *testing.T) {
 		"commit": (*Stage).Commit,
 		"crash": func(s *Stage, rescue Rescue) error {
 			must(t, s.begin(), s.close())
-			return Recover(Tree{Dir: s.dir}, rescue) // only the stage knows the foreign paths
+			return Recover(Tree{Dir: s.dir}, testID, rescue) // only the stage knows the foreign paths
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, rescued := t.TempDir(), filepath.Join(t.TempDir(), "old")
 			createFiles(t, dir, "old", "library/old", "library/movies/film", "backup.tar")
-			stage, err := NewStage(Tree{Dir: dir, Foreign: []string{"library/movies", "backup.tar", "later/pool"}})
+			stage, err := NewStage(Tree{Dir: dir, Foreign: []string{"library/movies", "backup.tar", "later/pool"}}, testID)
 			must(t, err)
 			createFiles(t, stage.Dir(), "new", "library/new", "library/movies/dropped", "later/new")
 			if collides, err := stage.Collides("library/movies"); !collides || err != nil {
@@ -109,7 +130,7 @@ func TestForeignPathsStay(t *testing.T) {
 }
 
 func TestFileInTheWayOfForeignPath(t *testing.T) {
-	stage, err := NewStage(Tree{Dir: t.TempDir(), Foreign: []string{"library/movies"}})
+	stage, err := NewStage(Tree{Dir: t.TempDir(), Foreign: []string{"library/movies"}}, testID)
 	must(t, err)
 	createFiles(t, stage.Dir(), "library")
 	if stage.Check() == nil {
@@ -120,12 +141,12 @@ func TestFileInTheWayOfForeignPath(t *testing.T) {
 
 func TestIsEmpty(t *testing.T) {
 	for content, want := range map[string]bool{
-		".": true, lostAndFound: true, newDir + "/a": true, "way/foreign/a": true,
-		"a": false, lostAndFound + "/a": false, oldDir + "/a": false, "way/a": false,
+		".": true, lostAndFound: true, "internal/a": true, "way/foreign/a": true,
+		"a": false, lostAndFound + "/a": false, stageNew + "/a": false, TrashName: false, "way/a": false,
 	} {
 		dir := t.TempDir()
 		must(t, os.MkdirAll(filepath.Join(dir, content), 0o700))
-		if got, err := IsEmpty(Tree{Dir: dir, Foreign: []string{"way/foreign"}}); got != want || err != nil {
+		if got, err := IsEmpty(Tree{Dir: dir, Foreign: []string{"way/foreign"}, Internal: []string{"internal"}}); got != want || err != nil {
 			t.Errorf("with %s: got %t, %v; want %t", content, got, err, want)
 		}
 	}
@@ -134,14 +155,59 @@ func TestIsEmpty(t *testing.T) {
 func TestCommitThatCannotBeginLeavesNoStage(t *testing.T) {
 	dir := t.TempDir()
 	createFiles(t, dir, "a")
-	stage, err := NewStage(Tree{Dir: dir})
+	stage, err := NewStage(Tree{Dir: dir}, testID)
 	must(t, err)
-	createFiles(t, dir, newDir+"/b", foreignFile+"/obstacle") // The record cannot be written, as on a full disk.
+	createFiles(t, dir, stageNew+"/b", stageForeign+"/obstacle") // The record cannot be written, as on a full disk.
 
 	if err := stage.Commit(noRescue); err == nil {
 		t.Error("the commit has succeeded")
 	}
-	if diff := cmp.Diff(filesIn(t, dir), map[string]string{"a": "a"}); diff != "" || HasStage(dir) {
-		t.Errorf("stage left: %t\n%s", HasStage(dir), diff)
+	if diff := cmp.Diff(filesIn(t, dir), map[string]string{"a": "a"}); diff != "" || hasStage(dir) {
+		t.Errorf("stage left: %t\n%s", hasStage(dir), diff)
+	}
+}
+
+func TestContentMayHaveTheNamesOfStageAndTrash(t *testing.T) {
+	reserved := []string{stageOld + "/a", stageNew + "/b", TrashName + "/c"}
+	for name, test := range map[string]struct{ old, new []string }{
+		"old content": {reserved, []string{"new"}},
+		"new content": {[]string{"old"}, reserved},
+		"both":        {[]string{StageName, TrashName}, reserved},
+	} {
+		for _, fromElsewhere := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", fromElsewhere), func(t *testing.T) {
+				dir, from, rescued := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "old")
+				createFiles(t, dir, test.old...)
+				createFiles(t, from, test.new...)
+				oldContent, newContent := filesIn(t, dir), filesIn(t, from)
+				rescue := func(old string) error { return os.Rename(old, rescued) }
+
+				stage, err := NewStage(Tree{Dir: dir}, testID)
+				must(t, err)
+				if fromElsewhere {
+					must(t, stage.CommitFrom(from, rescue))
+				} else {
+					must(t, extractExactly(t, archive(t, from), stage.Dir()))
+					must(t, stage.Commit(rescue))
+				}
+				if diff := cmp.Diff(filesIn(t, dir), newContent) + cmp.Diff(filesIn(t, rescued), oldContent); diff != "" {
+					t.Error(diff)
+				}
+			})
+		}
+	}
+}
+
+func TestNamesakeOfTrashIsRenamed(t *testing.T) {
+	dir := t.TempDir()
+	createFiles(t, dir, TrashName+"/retained")
+	stage, err := NewStage(Tree{Dir: dir, Internal: []string{TrashName}}, testID)
+	must(t, err)
+	createFiles(t, stage.Dir(), TrashName+"/upload")
+	must(t, stage.Commit(noRescue))
+
+	renamed, err := filepath.Glob(dir + "/holdfast-conflict-*/upload")
+	if got := filesIn(t, dir); err != nil || len(renamed) != 1 || got[TrashName+"/retained"] == "" {
+		t.Errorf("got %v, %v; want both files", got, err)
 	}
 }

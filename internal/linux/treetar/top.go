@@ -9,9 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// StageName is the name of the directory inside a tree that is never part of its data.
-const StageName = stageDir
-
 // Attributes are the metadata of the top directory of a tree, in a form that JSON preserves.
 type Attributes struct {
 	UID      int               `json:"uid"`

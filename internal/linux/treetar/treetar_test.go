@@ -153,7 +153,7 @@ func TestEverythingSurvives(t *testing.T) {
 		"clone": func(dir string) error { return Clone(t.Context(), Tree{Dir: source}, dir, func() {}) },
 		"stage": func(dir string) error {
 			must(t, os.WriteFile(filepath.Join(dir, "old"), nil, 0o600), unix.Setxattr(dir, defaultACL, acl(), 0))
-			stage, err := NewStage(Tree{Dir: dir})
+			stage, err := NewStage(Tree{Dir: dir}, testID)
 			must(t, err, extractExactly(t, archive(t, source), stage.Dir()))
 			return stage.Commit(noRescue)
 		},
@@ -228,7 +228,6 @@ func escapes() map[string][]byte {
 		"through a link":           streamOf(link, tar.Header{Name: "link/new"}),
 		"hard link":                streamOf(tar.Header{Typeflag: tar.TypeLink, Name: "a", Linkname: "../beside/file"}),
 		"hard link through a link": streamOf(link, tar.Header{Typeflag: tar.TypeLink, Name: "a", Linkname: "link/file"}),
-		"the stage":                streamOf(tar.Header{Name: oldDir + "/file"}),
 	}
 }
 

@@ -37,7 +37,7 @@ type viewFS struct {
 	originals *os.File
 	mounted   instant
 	children  map[string][]uint64 // the nodes in each directory, sorted by name
-	devices   []uint64            // of the top directory, and of any btrfs subvolumes
+	devices   map[uint64]uint64   // numbers the device of the top directory, and those of any btrfs subvolumes
 	// hasXattrs indicates that some file shows extended attributes.
 	hasXattrs bool
 	// skipsOpen indicates that the kernel opens and closes files by itself, and reads them through the page cache.
@@ -56,13 +56,14 @@ func newViewFS(c *Capture, originals *os.File) *viewFS {
 		originals:     originals,
 		mounted:       instantOf(time.Now()),
 		children:      map[string][]uint64{},
+		devices:       map[uint64]uint64{},
 		handles:       map[uint64]content{},
 		hasXattrs:     slices.ContainsFunc(c.records, func(r *record) bool { return r.xattrNames() != "" }),
 		skipsOpen:     c.hasSmallChanges(),
 	}
 	for i, r := range c.records {
-		if !slices.Contains(v.devices, r.device) {
-			v.devices = append(v.devices, r.device)
+		if _, ok := v.devices[r.device]; !ok {
+			v.devices[r.device] = uint64(len(v.devices))
 		}
 		if r.path != "." {
 			dir := path.Dir(r.path)
@@ -103,7 +104,7 @@ func (v *viewFS) attributes(node uint64) fuse.Attr {
 		changed = v.mounted
 	}
 	// Subvolumes repeat each other's inode numbers, which would make their files look like hard links.
-	subvolume := uint64(slices.Index(v.devices, r.device))
+	subvolume := v.devices[r.device]
 	return fuse.Attr{
 		Ino:       r.number ^ subvolume<<48,
 		Size:      uint64(r.size),

@@ -1,10 +1,10 @@
 // Package treetar copies directory trees exactly: to and from tar streams, and to reflinked clones.
 // Owners, modes, modification times, extended attributes (and so ACLs and capabilities), hard links,
-// holes, devices and FIFOs survive. Sockets, the content of other mounts and the directory of an
-// unfinished replacement (.holdfast-import) do not.
+// holes, devices and FIFOs survive. Sockets and the content of other mounts do not.
 //
 // A tree belongs to a pod, and the caller is root, so no link in a tree or a stream is ever
-// followed out of it. Memory grows with the depth of a tree and its hard links, not with its size.
+// followed out of it, no device in it is opened, and no name in it has a meaning by itself. Memory grows with
+// the hard links of a tree, not with its size. Its depth is limited; see [ErrTooDeep].
 //
 // Three types serve an incremental archiver such as restic, so that only changed files are copied while
 // the tree's writers are frozen. An [Inventory] lists the files of a tree. A [Capture] is the tree as of
@@ -59,8 +59,9 @@ func (n node) open(flags int) (*os.File, error) {
 // An entry is a file that walk has found.
 type entry struct {
 	node
-	path string // relative to the top of the tree, which is "."
-	stat unix.Statx_t
+	path  string // relative to the top of the tree, which is "."
+	depth int    // the number of names in path, and 0 for the top
+	stat  unix.Statx_t
 }
 
 func newEntry(n node, path string) (*entry, error) {
@@ -78,18 +79,15 @@ func (e *entry) inode() inode {
 	return inode{unix.Mkdev(e.stat.Dev_major, e.stat.Dev_minor), e.stat.Ino}
 }
 
-// openContent opens a regular file. O_NONBLOCK covers a FIFO that has just taken its place.
-func (e *entry) openContent() (*os.File, error) {
-	return e.open(unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK)
-}
-
-// A Tree is a directory with its content, except for other mounts and the paths in Foreign.
+// A Tree is a directory with its content, except for other mounts and the paths in Foreign and Internal.
 type Tree struct {
 	Dir string
 	// Foreign lists paths, relative to Dir, whose content is not part of the tree. Like a mount point,
 	// a foreign directory is read as an empty one, a foreign file is not read at all, and neither is
 	// changed when the content of the tree is replaced.
 	Foreign []string
+	// Internal lists the paths of stages and trashes. They are like foreign files, even if they are directories.
+	Internal []string
 }
 
 // A walker visits a tree, each directory directly before its content.
@@ -97,13 +95,15 @@ type walker struct {
 	visit func(*entry) error
 	// visitMount, if not nil, is called with the path of each mount point inside the tree.
 	visitMount func(path string)
+	// skipTooDeep, if not nil, is called for each file that exceeds the limits, and the walk continues without it.
+	skipTooDeep func(error)
 	// inUse tolerates files that vanish. Without it, a vanished file is an error, because the copy of a
 	// tree that is being deleted must not look complete.
 	inUse bool
 
 	// walk sets these fields from the tree.
 	topMountID uint64
-	foreign    []string
+	tree       Tree
 }
 
 func (w walker) walk(ctx context.Context, tree Tree) error {
@@ -117,7 +117,7 @@ func (w walker) walk(ctx context.Context, tree Tree) error {
 		return fmt.Errorf("%s: %w", tree.Dir, err)
 	}
 	w.topMountID = e.stat.Mnt_id
-	w.foreign = tree.Foreign
+	w.tree = tree
 	return w.walkEntry(ctx, e)
 }
 
@@ -125,8 +125,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	// stageDir contains the files of an unfinished replacement, which are not part of the tree.
-	if e.kind() == unix.S_IFSOCK || path.Base(e.path) == stageDir || path.Base(e.path) == TrashName {
+	if e.kind() == unix.S_IFSOCK || slices.Contains(w.tree.Internal, e.path) {
 		return nil
 	}
 
@@ -135,7 +134,7 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	if isMount && w.visitMount != nil {
 		w.visitMount(e.path)
 	}
-	isForeign := isMount || slices.Contains(w.foreign, e.path)
+	isForeign := isMount || slices.Contains(w.tree.Foreign, e.path)
 	if isForeign && !isDir {
 		return nil
 	}
@@ -161,19 +160,28 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 			return w.fail(e.path, err)
 		}
 		for _, name := range names {
-			if err := w.walkChild(ctx, node{dir, name}, path.Join(e.path, name)); err != nil {
+			if err := w.walkChild(ctx, e, node{dir, name}); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (w walker) walkChild(ctx context.Context, n node, path string) error {
-	e, err := newEntry(n, path)
+func (w walker) walkChild(ctx context.Context, parent *entry, n node) error {
+	e, err := newEntry(n, path.Join(parent.path, n.name))
 	if err != nil {
-		return w.fail(path, err)
+		return w.fail(e.path, err)
 	}
-	return w.walkEntry(ctx, e)
+	e.depth = parent.depth + 1
+	switch err := e.checkLimits(); {
+	case err == nil:
+		return w.walkEntry(ctx, e)
+	case w.skipTooDeep != nil:
+		w.skipTooDeep(err)
+		return nil
+	default:
+		return err
+	}
 }
 
 // fail adds the path to an error, unless the error is tolerated.

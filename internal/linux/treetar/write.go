@@ -11,7 +11,7 @@ import (
 // copyBuffer is the size of one read or write of content.
 const copyBuffer = 256 << 10
 
-// errChanged is returned for a file that shrinks while it is copied.
+// errChanged is returned for a file that shrinks or is replaced while it is copied.
 var errChanged = errors.New("the file changed while it was read")
 
 // A Writer writes trees into a tar stream. The caller may add other entries through the embedded

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
-	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -99,23 +98,30 @@ func (p *Plan) swapContent(c *Change) error {
 	c.staged.stage = nil
 	c.staged.created = nil
 
+	// A backup may have removed the record and the note that [Plan.stage] wrote, before the stage existed.
+	record := c.staged.stageRecord
+	var err error
+	if !exists(record.file) {
+		err = record.save()
+	}
 	isOnDevice := c.staged.filesystem.mount != nil
-	if isOnDevice {
-		// A backup may have removed the note that [Plan.stage] wrote, before the stage existed.
-		if err := s.noteDeviceSwap(v); err != nil {
-			return errors.Join(err, stage.Discard())
-		}
+	if err == nil && isOnDevice {
+		err = s.noteDeviceSwap(v)
+	}
+	if err != nil {
+		return errors.Join(err, stage.Discard())
 	}
 
 	top := c.staged.filesystem.dir
+	// The trash is looked for only now, because the commit of a volume inside this one may have created it.
+	stage.Keep(s.trashPaths(top))
 	retain := func(old string) error { return s.retain(c.entry, top, old) }
-	var err error
 	if c.undoes != nil {
 		err = commitRetained(stage, *c.undoes, top, retain)
 	} else {
 		err = stage.Commit(retain)
 	}
-	if err != nil && treetar.IsCommitted(top) {
+	if err != nil && record.id.IsCommitted(top) {
 		return fmt.Errorf("%w; no pod gets the volume until the node has completed the replacement", err)
 	}
 

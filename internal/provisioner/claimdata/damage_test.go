@@ -58,6 +58,7 @@ func TestUnfinishedSwapInImageFile(t *testing.T) {
 	n := newTestNode(t)
 	n.setClass(dirpool.Class{HostDir: string(n.pool()), Quota: dirpool.QuotaImage})
 	v := n.directory("db", halfSwapped()) // its image file is not mounted, as after a reboot
+	n.recordStage("")
 	t.Cleanup(func() { testkit.Must(t, n.pool().DetachAll()) })
 	testkit.Must(t, n.checkMount(New(n.cfg), v))
 	wantFiles(t, v.Path, newFiles())

@@ -47,7 +47,7 @@ func onDisk(t *testing.T, v *Volume, use func(dir string)) {
 
 func halfSwapped() files {
 	const stage = ".holdfast-import/"
-	return files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/new": "monday"}
+	return withStageMarker(files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/new": "monday"})
 }
 
 func TestUnfinishedSwapOnDisk(t *testing.T) {
@@ -63,6 +63,7 @@ func TestUnfinishedSwapOnDisk(t *testing.T) {
 			n := newTestNode(t)
 			v := n.device("db", corev1.PersistentVolumeFilesystem)
 			testkit.Must(t, New(n.cfg).noteDeviceSwap(v))
+			n.recordStage("")
 			onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
 			testkit.Must(t, use(n, v))
 			onDisk(t, v, func(dir string) { wantFiles(t, dir, newFiles()) })
@@ -75,6 +76,7 @@ func TestUnfinishedSwapOnDiskThatContainerUses(t *testing.T) {
 	n := newTestNode(t)
 	v := n.device("db", corev1.PersistentVolumeFilesystem)
 	testkit.Must(t, New(n.cfg).noteDeviceSwap(v))
+	n.recordStage("")
 	onDisk(t, v, func(dir string) { halfSwapped().write(t, dir) })
 	disktest.Mount(t, v.Path, n.path("mnt"), "ext4")
 	startContainer(t, n.path("mnt"), "rw")
@@ -113,10 +115,15 @@ func TestKilledImportLeavesNoStageOnDisk(t *testing.T) {
 		if _, err := os.Stat(gate.deviceSwapFile(v)); err != nil {
 			t.Errorf("a kill now would leave a stage that the node does not look for: %v", err)
 		}
+		n.wantStageRecords(1)
 	}}
 	wantError(t, n.overwrite(Target{Volume: v}, source), "the volume is unchanged")
+	n.wantStageRecords(0)
 
-	onDisk(t, v, func(dir string) { files{"old": "friday", ".holdfast-import/new/new": "m"}.write(t, dir) })
+	n.recordStage("")
+	onDisk(t, v, func(dir string) {
+		withStageMarker(files{"old": "friday", ".holdfast-import/new/new": "m"}).write(t, dir)
+	})
 	testkit.Must(t, n.checkMount(gate, v))
 	onDisk(t, v, func(dir string) { wantFiles(t, dir, oldFiles()) })
 }

@@ -6,6 +6,9 @@
 // directory are found by what containers have mounted, not by claim names, which also finds the pods of
 // other claims, nodes and clusters.
 //
+// A pod can create any name in its volume, so the package acts only on records outside the volume; see
+// stagerecord.go and internalpaths.go.
+//
 // Every operation passes the same checks:
 //
 //	responds.go   the file server, if there is one, responds
@@ -94,11 +97,10 @@ type Gate struct {
 	trashChanged notify.Signal
 
 	// mu guards the fields below, which store the last findings of CheckMount, by claim.
-	mu       sync.Mutex
-	missing  map[string]missingDisk
-	bindings map[string]binding
-	// incomplete has the directories of the volumes whose import Holdfast 0.3.0 did not finish.
-	incomplete map[string]string
+	mu         sync.Mutex
+	missing    map[string]missingDisk
+	bindings   map[string]binding
+	lookalikes map[string]lookalike
 }
 
 // New returns a Gate. It does no I/O.
@@ -109,7 +111,7 @@ func New(cfg Config) *Gate {
 		Prober:       NewProber(serverTimeout),
 		missing:      map[string]missingDisk{},
 		bindings:     map[string]binding{},
-		incomplete:   map[string]string{},
+		lookalikes:   map[string]lookalike{},
 	}
 }
 

@@ -22,28 +22,31 @@ func (g *Gate) TrashesIn(dir string) (found []string) {
 	}
 	dir = resolveIfLocal(filepath.Clean(dir))
 
-	// The directory of a claim is a bind mount, whose path is in no entry.
-	candidates := []string{fstrash.Trash(dir).Dir()}
+	isShown := func(trash string) bool { return trash != dir && within(trash, dir) && shows(dir, trash) }
+	add := func(trash string) {
+		relative, _ := below(trash, dir)
+		if info, err := os.Lstat(trash); err == nil && info.IsDir() && !slices.Contains(found, relative) {
+			found = append(found, relative)
+		}
+	}
+
 	for _, e := range entries {
 		trashes := trashesOf(e, e.Path)
 		if within(e.Path, "/dev") {
 			trashes = mountedTrashes(e) // It inspects e.Path.
 		}
-		for _, trash := range trashes {
-			candidates = append(candidates, trash.Dir())
+		// The directory of a claim is a bind mount, whose path is in no entry.
+		for _, trash := range append(trashes, fstrash.Trash(dir)) {
+			// A directory of that name without the entry's data is the pod's own.
+			if isShown(trash.Dir()) && len(trash.PathsOf([]string{e.Name()})) > 0 {
+				add(trash.Dir())
+			}
 		}
-		if e.Pool != "" {
-			candidates = append(candidates, resolveIfLocal(dirpool.Pool(e.Pool).TrashDir()))
-		}
-	}
-
-	for _, trash := range candidates {
-		relative, inside := below(trash, dir)
-		if !inside || relative == "." || !shows(dir, trash) || slices.Contains(found, relative) {
+		if e.Pool == "" {
 			continue
 		}
-		if info, err := os.Lstat(trash); err == nil && info.IsDir() {
-			found = append(found, relative)
+		if trash := resolveIfLocal(dirpool.Pool(e.Pool).TrashDir()); isShown(trash) {
+			add(trash)
 		}
 	}
 	return found

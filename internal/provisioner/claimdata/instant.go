@@ -25,13 +25,13 @@ type member struct {
 }
 
 // withTree runs use with the files of a volume.
-func (m *member) withTree(ctx context.Context, use func(treetar.Tree) error) error {
+func (g *Gate) withTree(ctx context.Context, m *member, use func(treetar.Tree) error) error {
 	filesystem, err := openFilesystem(ctx, m.Volume, m.source(), false)
 	if err != nil {
 		return err
 	}
 	defer filesystem.close()
-	return use(treetar.Tree{Dir: filesystem.dir, Foreign: m.omittedPaths})
+	return use(g.dataTree(filesystem.dir, m.omittedPaths...))
 }
 
 // source returns the path from which the volume is read.
@@ -58,12 +58,22 @@ func (s *Session) newGroup(ctx context.Context, volumes []*Volume) (g group, _ e
 	return g, g.each(ctx, s.recheck)
 }
 
-// each calls do for each member, up to the first error. If there are several members, the error names the claim.
+// A ClaimError is the failure of one of several volumes that are read together.
+type ClaimError struct {
+	Claim string
+	Err   error
+}
+
+func (e *ClaimError) Error() string { return fmt.Sprintf("%s: %v", Describe(e.Claim), e.Err) }
+
+func (e *ClaimError) Unwrap() error { return e.Err }
+
+// each calls do for each member, up to the first error. If there are several members, the error is a [ClaimError].
 func (g group) each(ctx context.Context, do func(context.Context, *member) error) error {
 	for _, m := range g {
 		err := do(ctx, m)
 		if err != nil && len(g) > 1 {
-			return fmt.Errorf("%s: %w", Describe(m.Claim), err)
+			return &ClaimError{Claim: m.Claim, Err: err}
 		}
 		if err != nil {
 			return err
@@ -193,8 +203,8 @@ func (s *Session) recheck(ctx context.Context, m *member) (err error) {
 	if err := s.checkWritten(m.Volume); err != nil || m.Kind == Block {
 		return err
 	}
-	return m.withTree(ctx, func(tree treetar.Tree) error {
-		if treetar.IsCommitted(tree.Dir) && !treetar.HasLegacyStage(tree.Dir) {
+	return s.withTree(ctx, m, func(tree treetar.Tree) error {
+		if s.isSwapping(tree.Dir) {
 			return errors.New("a restore of it was interrupted during the backup")
 		}
 		return nil

@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -38,6 +37,8 @@ func (n *testNode) killedVolumes(content files) []*Volume {
 func TestKillAtEveryStep(t *testing.T) {
 	testenv.Need(t, "root")
 	before, after := files{"a": "old", "b": "old", "d/e": "old"}, files{"a": "new", "c": "new", "d/f": "new"}
+	// The stage of the restore must change its name, and that of the undo cannot have its usual name.
+	after[treetar.StageName+"/old/g"] = "new"
 	restore := func(n *testNode, volumes []*Volume) error {
 		a := archive{claims: map[string]files{}}
 		for _, v := range volumes {
@@ -99,9 +100,11 @@ func TestKillAtEveryStep(t *testing.T) {
 				for _, v := range volumes {
 					if v.pv == nil {
 						testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
-						testkit.Must(t, filetree.Remove(filepath.Join(v.Path, treetar.StageName))) // as the next backup does
 					} else {
 						testkit.Must(t, n.checkMount(New(n.cfg), v))
+					}
+					if stages, _ := filepath.Glob(v.Path + "/" + treetar.StageName + "-*"); len(stages) > 0 {
+						t.Errorf("the stages %q are left", stages)
 					}
 					if exists(v.Path + "/b") {
 						want(v, before)
@@ -109,6 +112,8 @@ func TestKillAtEveryStep(t *testing.T) {
 						want(v, after)
 					}
 				}
+
+				n.wantStageRecords(0)
 
 				if err := n.undo(); !errors.Is(err, ErrNothingToUndo) {
 					testkit.Must(t, err)

@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 )
 
 // A missingDisk is the finding that the disk of a claim or a host directory is not mounted.
@@ -67,46 +66,35 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 		}
 		return g.recoverDevice(ctx, v, dir)
 	}
-	g.setIncomplete(v.Claim, dir, treetar.HasLegacyStage(dir))
-	return g.recoverTree(v, filesystem{dir: dir}, false)
+	top := filesystem{dir: dir}
+	g.setLookalike(v.Claim, g.lookalikeIn(top))
+	return g.recoverTree(v, top)
 }
 
-// CheckHostPath completes the interrupted swaps that a pod would see through its own hostPath volume. It returns
-// an error for a swap that the undo log lacks, because only an operation on its claim knows where the old data goes.
+// CheckHostPath completes the interrupted swaps that a pod would see through its own hostPath volume, and returns
+// an error if one remains.
 func (g *Gate) CheckHostPath(path string) error {
-	path = resolveIfLocal(path)
-	entries, _ := g.undoLog().Read() // A damaged log must not keep a pod from its data.
-	for _, e := range entries {
-		if e.State != undolog.Pending || !shows(path, e.Path) || !treetar.IsCommitted(e.Path) {
-			continue
-		}
-		if err := g.recoverTree(HostDirectory(e.Path), filesystem{dir: e.Path}, false); err != nil {
-			return err
+	resolved := resolveIfLocal(path)
+	var dirs []string
+	var found lookalike
+	for dir := resolved; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		dirs = append(dirs, dir)
+		found = cmp.Or(found, g.lookalikeIn(filesystem{dir: dir}))
+	}
+	g.setLookalike(filepath.Clean(path), found)
+	for _, r := range g.stageRecords() {
+		if shows(resolved, r.Path) && !slices.Contains(dirs, r.Path) {
+			dirs = append(dirs, r.Path)
 		}
 	}
 
-	if treetar.HasStage(path) && !treetar.IsCommitted(path) {
-		// What a killed restore has written may fill the disk. The pod's data is complete, even if this fails.
-		_ = g.recoverTree(HostDirectory(path), filesystem{dir: path}, false)
-	}
-
-	for dir := path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if treetar.IsCommitted(dir) && !treetar.HasLegacyStage(dir) {
-			return fmt.Errorf("%s has only a part of its files, because an import or a restore is unfinished: "+
-				"repeat that command, or start a pod of its claim, either of which completes it", dir)
+	for _, dir := range dirs {
+		// The pod's data is complete even if a stage that was never committed cannot be removed.
+		if err := g.recoverTree(HostDirectory(dir), filesystem{dir: dir}); err != nil && g.isSwapping(dir) {
+			return fmt.Errorf("%s has only a part of its files: %w", dir, err)
 		}
 	}
 	return nil
-}
-
-func (g *Gate) setIncomplete(claim, dir string, incomplete bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if incomplete {
-		g.incomplete[claim] = dir
-	} else {
-		delete(g.incomplete, claim)
-	}
 }
 
 // CheckHostDisk returns an error if a pod must wait for the disk of its own hostPath volume.
@@ -166,7 +154,7 @@ func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 	return slices.Concat(
 		g.missingDisks(isUsed),
 		g.coveredVolumes(isUsed),
-		g.incompleteVolumes(isUsed),
+		g.lookalikeProblems(isUsed),
 		g.partlyWrittenDevices(isUsed),
 		g.exportProblems(),
 	)
@@ -175,25 +163,6 @@ func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 func claimObject(claim string) health.Object {
 	namespace, name, _ := strings.Cut(claim, "/")
 	return health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name}
-}
-
-func (g *Gate) incompleteVolumes(isUsed func(claim string) bool) (problems []health.Problem) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for claim, dir := range g.incomplete {
-		if !isUsed(claim) {
-			continue
-		}
-		problems = append(problems, health.Problem{
-			Code:     health.VolumeFailed,
-			Severity: health.Warning,
-			Object:   claimObject(claim),
-			Message:  "an import or a restore by Holdfast 0.3.0 was interrupted, so its pods have only a part of its files",
-			Hint: fmt.Sprintf("stop the pods, and repeat that command with --overwrite, which replaces what they have written; "+
-				"or take the files that you need from %s, remove that directory, and restart the pods", filepath.Join(dir, legacyStage)),
-		})
-	}
-	return problems
 }
 
 func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {

@@ -110,7 +110,7 @@ func (g *Gate) checkDisk(path string) error {
 	if err != nil || recorded.Filesystem == "" {
 		return err
 	}
-	now, err := inspectDir(path)
+	now, err := g.inspectDir(path)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (g *Gate) checkDisk(path string) error {
 	return nil
 }
 
-func inspectDir(path string) (dirState, error) {
+func (g *Gate) inspectDir(path string) (dirState, error) {
 	now := dirState{resolved: realPath(path)}
 	var err error
 	// This comes before the mount table is read, because it triggers an automount.
@@ -132,7 +132,12 @@ func inspectDir(path string) (dirState, error) {
 	if err != nil {
 		return now, err
 	}
-	empty, err := treetar.IsEmpty(treetar.Tree{Dir: now.resolved})
+	tree := g.dataTree(now.resolved)
+	if !g.isSwapping(now.resolved) {
+		// A stage without a record is no proof either that a new disk has the volume's data.
+		tree.Internal = append(tree.Internal, treetar.StageName)
+	}
+	empty, err := treetar.IsEmpty(tree)
 	now.hasData = !empty && !errors.Is(err, fs.ErrNotExist)
 	return now, nil
 }
@@ -183,7 +188,7 @@ func (g *Gate) separateMount(path string) (string, error) {
 // acceptDisk records the mount that the directory of a volume is on now. It writes the record only if
 // that has changed.
 func (g *Gate) acceptDisk(path string) error {
-	now, err := inspectDir(path)
+	now, err := g.inspectDir(path)
 	if err != nil {
 		return err
 	}
@@ -200,7 +205,7 @@ func (g *Gate) acceptDisk(path string) error {
 // CheckDestination returns a *MissingDiskError if backups must not be written to dir, because a disk
 // that the node knows should be mounted above it. Otherwise it records the disk of dir.
 func (g *Gate) CheckDestination(dir string) error {
-	now, err := inspectDir(dir)
+	now, err := g.inspectDir(dir)
 	if err != nil {
 		return err
 	}

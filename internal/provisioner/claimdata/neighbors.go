@@ -110,11 +110,14 @@ func outermost(all []enclave) (outer []enclave) {
 
 // treeOf returns the tree at dir without its enclaves.
 func treeOf(dir string, enclaves []enclave) treetar.Tree {
-	tree := treetar.Tree{Dir: dir}
+	return treetar.Tree{Dir: dir, Foreign: enclavePaths(enclaves)}
+}
+
+func enclavePaths(enclaves []enclave) (paths []string) {
 	for _, e := range enclaves {
-		tree.Foreign = append(tree.Foreign, e.path)
+		paths = append(paths, e.path)
 	}
-	return tree
+	return paths
 }
 
 // A neighbor is another claim whose directory overlaps that of a volume.

@@ -277,3 +277,29 @@ func (n *testNode) read(v *Volume, cfg SessionConfig) (names []string, omitted [
 func (n *testNode) checkMount(g *Gate, v *Volume) error {
 	return g.CheckMount(n.t.Context(), v.pv, v.claim)
 }
+
+// withStageMarker returns content whose stage is the one that recordStage records.
+func withStageMarker(content files) files {
+	content[treetar.StageName+"/id-TEST"] = ""
+	return content
+}
+
+// recordStage records that the node has created a stage at path. With an empty path, the record has no content.
+func (n *testNode) recordStage(path string) {
+	n.t.Helper()
+	file := filepath.Join(n.cfg.Owner.StateDir, "stage-TEST.json")
+	if path == "" {
+		testkit.WriteFile(n.t, file, "")
+		return
+	}
+	record := New(n.cfg).newStageRecord(filesystem{dir: path})
+	record.file = file
+	testkit.Must(n.t, record.save())
+}
+
+func (n *testNode) wantStageRecords(want int) {
+	n.t.Helper()
+	if got := New(n.cfg).stageRecords(); len(got) != want {
+		n.t.Errorf("got %d records of stages, want %d", len(got), want)
+	}
+}

@@ -439,7 +439,7 @@ func (p *Plan) mustExclude(n neighbor) bool {
 	if slices.Contains(p.unchanged, n.claim) {
 		return true
 	}
-	empty, err := treetar.IsEmpty(treetar.Tree{Dir: n.dir})
+	empty, err := treetar.IsEmpty(p.session.dataTree(n.dir))
 	return err == nil && !empty
 }
 
@@ -468,7 +468,7 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 		return false, fmt.Errorf("%w: repair it with fsck; or %s", err, wipeRemedy)
 	}
 	defer filesystem.close()
-	empty, err := treetar.IsEmpty(treeOf(filesystem.dir, c.enclaves))
+	empty, err := treetar.IsEmpty(p.session.dataTree(filesystem.dir, enclavePaths(c.enclaves)...))
 	return !empty, err
 }
 

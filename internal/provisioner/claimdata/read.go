@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +52,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 		return nil, err
 	}
 	if isDevice(at.path) && v.Kind != Path {
-		return nil, s.recoverDevice(ctx, v, at.path)
+		return nil, s.surveyDevice(ctx, v, at)
 	}
 	if info, err := os.Stat(at.path); err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
@@ -61,14 +62,17 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].description)
 	}
-	if err := s.recoverTree(v, filesystem{dir: at.path}, false); err != nil {
+	if err := s.recoverTree(v, filesystem{dir: at.path}); err != nil {
 		return nil, err
 	}
 
-	tree := treeOf(at.path, enclaves)
-	tree.Foreign = append(tree.Foreign, v.excludedPaths...)
+	if found := s.lookalikeIn(filesystem{dir: at.path}); found != "" {
+		s.progress.Step(fmt.Sprintf("Warning: %s: %s; %s", v.Claim, found.cause(), found.remedy()))
+	}
+
+	tree := s.dataTree(at.path, append(enclavePaths(enclaves), v.excludedPaths...)...)
 	survey, err := treetar.Measure(ctx, tree)
-	if err != nil {
+	if err := cmp.Or(err, survey.TooDeep); err != nil {
 		return nil, err
 	}
 	v.Bytes = survey.Bytes
@@ -100,21 +104,29 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	for _, mount := range survey.Mounts {
 		enclaves = append(enclaves, enclave{path: mount, description: anotherMount})
 	}
-	if treetar.HasLegacyStage(at.path) {
-		enclaves = append(enclaves, enclave{path: legacyStage, description: "the rest of an import that Holdfast 0.3.0 did not finish"})
-	}
 
 	var omitted []Omission
 	for _, e := range outermost(enclaves) {
 		path := filepath.Join(at.path, e.path)
 		if _, err := os.Lstat(path); err == nil && !isTempFile(e) {
 			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.description})
-			if e.path != legacyStage && !slices.Contains(v.Uncovered, e.path) {
+			if !slices.Contains(v.Uncovered, e.path) {
 				v.Uncovered = append(v.Uncovered, e.path)
 			}
 		}
 	}
 	return omitted, nil
+}
+
+// surveyDevice checks that the files on a device, if it has any, can be read.
+func (s *Session) surveyDevice(ctx context.Context, v *Volume, at place) error {
+	if err := s.recoverDevice(ctx, v, at.path); err != nil || v.Kind == Block {
+		return err
+	}
+	return s.withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
+		survey, err := treetar.Measure(ctx, tree)
+		return cmp.Or(err, survey.TooDeep)
+	})
 }
 
 // isTempFile reports whether an enclave is a temporary file of the running command.
@@ -129,7 +141,8 @@ func (s *Session) diskDir(v *Volume, at place) string {
 }
 
 // Read writes the data of surveyed volumes to w, all as of one instant. top returns the name of a claim's
-// directory in the stream. After an error, no Writer of the session may be used again.
+// directory in the stream. After an error, no Writer of the session may be used again. A [ClaimError]
+// names the volume at fault, if that is known.
 func (s *Session) Read(ctx context.Context, volumes []*Volume, w *Writer, top func(claim string) string) error {
 	_, err := whileResponding(ctx, s, volumes, func(ctx context.Context, s *Session, volumes []*Volume) (time.Time, error) {
 		g, err := s.newGroup(ctx, volumes)
@@ -167,7 +180,7 @@ func (a archiver) prepare(ctx context.Context, m *member) (err error) {
 }
 
 func (a archiver) setAside(ctx context.Context, m *member) error {
-	err := m.withTree(ctx, func(tree treetar.Tree) error {
+	err := a.withTree(ctx, m, func(tree treetar.Tree) error {
 		if err := os.Mkdir(m.scratch.data(), 0o700); err != nil {
 			return err
 		}
@@ -187,7 +200,7 @@ func (a archiver) read(ctx context.Context, m *member) error {
 		return a.readDevice(ctx, m.Volume, m.at.path, a.w, a.top(m.Claim))
 	}
 	a.progress.Begin(m.Claim, m.Bytes)
-	return m.withTree(ctx, func(tree treetar.Tree) error { return a.w.WriteTree(ctx, tree, a.top(m.Claim)) })
+	return a.withTree(ctx, m, func(tree treetar.Tree) error { return a.w.WriteTree(ctx, tree, a.top(m.Claim)) })
 }
 
 // birthTime returns when a file was created, or the zero time if that is unknown.

@@ -13,36 +13,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
-// legacyStage is the directory in a volume that has the files of an import which 0.3.0 did not finish.
-const legacyStage = ".holdfast-import"
-
 // recoverTree completes or undoes the replacement of a volume's content after a crash has
-// interrupted it, so that the filesystem has all of its old data or all of its new.
-//
-// A replacement that 0.3.0 has left is completed only if replacing is set, which means that the data is
-// about to be replaced again. Pods may have worked on the incomplete volume for weeks, and completing
-// the old replacement would discard what they wrote.
-func (g *Gate) recoverTree(v *Volume, top filesystem, replacing bool) error {
-	dir := top.dir
-	if !treetar.HasStage(dir) {
-		return nil
+// interrupted it, so that the filesystem has all of its old data or all of its new. It acts only on a
+// stage that has a [stageRecord].
+func (g *Gate) recoverTree(v *Volume, top filesystem) error {
+	for _, r := range g.stageRecords() {
+		switch {
+		case r.id.Find(top.dir) != "":
+			if err := g.recoverStage(v, top, r.id); err != nil {
+				return err
+			}
+			r.release(top.dir)
+		case r.stagePlace == stagePlaceOf(top):
+			// The crash was before the stage was created, or after it was removed. With another mount point, the
+			// stage might be on a disk that is missing.
+			r.id.RemoveEmpty(top.dir)
+			r.release(top.dir)
+		}
 	}
-	if treetar.HasLegacyStage(dir) && !replacing {
-		return nil
-	}
+	return nil
+}
 
+func (g *Gate) recoverStage(v *Volume, top filesystem, id treetar.StageID) error {
+	dir := top.dir
 	mounts, err := mountsIn(dir)
 	if err != nil {
 		return err
 	}
 	tree := treeOf(dir, append(g.enclaves(dir, nil), mounts...))
-	if treetar.IsCommitted(dir) {
+	tree.Internal = g.trashPaths(dir)
+	if id.IsCommitted(dir) {
 		if err := g.checkNoWriter(top, tree.Foreign); err != nil {
 			return err
 		}
 	}
 
-	err = treetar.Recover(tree, func(old string) error { return g.retainInterrupted(v, top, old) })
+	err = treetar.Recover(tree, id, func(old string) error { return g.retainInterrupted(v, top, old) })
 	if err != nil && !errors.Is(err, treetar.ErrBusy) {
 		return fmt.Errorf("complete an interrupted import or restore: %w", err)
 	}
@@ -72,6 +78,7 @@ func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
 // [treetar.Stage], so recoverDevice mounts it only if noteDeviceSwap was called.
 func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error {
 	if _, err := os.Lstat(g.deviceSwapFile(v)); err != nil || v.Kind == Block {
+		g.setLookalike(v.Claim, "")
 		return nil // no replacement has begun
 	}
 	filesystem, err := openFilesystem(ctx, v, path, false)
@@ -79,8 +86,13 @@ func (g *Gate) recoverDevice(ctx context.Context, v *Volume, path string) error 
 		return err
 	}
 	defer filesystem.close()
-	if err := g.recoverTree(v, filesystem, false); err != nil {
+	if err := g.recoverTree(v, filesystem); err != nil {
 		return err
+	}
+	found := g.lookalikeIn(filesystem)
+	g.setLookalike(v.Claim, found)
+	if found != "" {
+		return nil // The note remains, so that the warning survives a restart.
 	}
 	return g.forgetDeviceSwap(v)
 }

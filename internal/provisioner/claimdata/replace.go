@@ -49,8 +49,9 @@ type staged struct {
 	record  dirpool.Record
 
 	// These fields are set for a stage, which is a temporary directory inside the volume.
-	filesystem filesystem
-	stage      *treetar.Stage
+	filesystem  filesystem
+	stage       *treetar.Stage
+	stageRecord *stageRecord
 	// created are the directories that were created for the stage, the innermost first.
 	created []string
 }
@@ -471,7 +472,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		return err
 	}
 	c.staged.filesystem = filesystem
-	if err := p.session.recoverTree(c.Volume, filesystem, true); err != nil {
+	if err := p.session.recoverTree(c.Volume, filesystem); err != nil {
 		return err
 	}
 	if filesystem.mount != nil {
@@ -484,7 +485,12 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 	if err := c.evict(filesystem.dir); err != nil {
 		return err
 	}
-	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves))
+	record := p.session.newStageRecord(filesystem)
+	c.staged.stageRecord = record
+	if err := record.save(); err != nil {
+		return err
+	}
+	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves), record.id)
 	if err != nil {
 		return err
 	}
@@ -525,6 +531,9 @@ func (c *Change) discard() error {
 
 	if staged.scratch != nil {
 		return staged.scratch.remove()
+	}
+	if staged.stageRecord != nil {
+		defer staged.stageRecord.release(staged.filesystem.dir)
 	}
 	if staged.stage != nil {
 		if err := staged.stage.Discard(); err != nil {

@@ -378,7 +378,7 @@ func TestRestoreOfClaimWithNewerVolume(t *testing.T) {
 // The files are those that a process leaves which is killed in the middle of a swap.
 func TestUnfinishedSwap(t *testing.T) {
 	const stage = ".holdfast-import/"
-	halfMoved := files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new", stage + "new/c": "new"}
+	halfMoved := withStageMarker(files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new", stage + "new/c": "new"})
 	crashes := map[string]func(n *testNode) *Volume{
 		"of the files of a hostPath":  func(n *testNode) *Volume { return n.hostPath("db", "srv", halfMoved) },
 		"of the files of a directory": func(n *testNode) *Volume { return n.directory("db", halfMoved) },
@@ -404,6 +404,7 @@ func TestUnfinishedSwap(t *testing.T) {
 			t.Run(crashName+" before a "+useName, func(t *testing.T) {
 				n := newTestNode(t)
 				v := crash(n)
+				n.recordStage(v.Path)
 				testkit.Must(t, use(n, v))
 				wantFiles(t, v.Path, files{"a": "new", "c": "new"})
 				if trash := n.trash(); len(trash) != 1 {
@@ -418,21 +419,25 @@ func TestUnfinishedSwap(t *testing.T) {
 func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 	testenv.Need(t, "root", "pivot_root")
 	const stage = ".holdfast-import/"
-	halfMoved := files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new"}
+	halfMoved := withStageMarker(files{stage + "foreign.json": "[]", "b": "old", stage + "old/a": "old", stage + "new/a": "new"})
 
-	t.Run("the hostPath of a pod waits", func(t *testing.T) {
-		n := newTestNode(t)
-		v := n.hostPath("db", "srv/db", halfMoved)
-		wantError(t, New(n.cfg).CheckHostPath(v.Path), "only a part of its files")
-		wantError(t, New(n.cfg).CheckHostPath(n.path("srv/db/wal")), "only a part of its files")
-		testkit.Must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
+	for _, path := range []string{"srv", "srv/db", "srv/db/wal"} {
+		t.Run("a pod with the hostPath "+path+" sees no mixture", func(t *testing.T) {
+			n := newTestNode(t)
+			v := n.hostPath("db", "srv/db", halfMoved)
+			n.recordStage(v.Path)
+			testkit.Must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
+			wantFiles(t, v.Path, halfMoved)
 
-		testkit.Must(t, n.checkMount(New(n.cfg), v))
-		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
-	})
+			testkit.Must(t, New(n.cfg).CheckHostPath(n.path(path)))
+			wantFiles(t, v.Path, files{"a": "new"})
+			n.wantStageRecords(0)
+		})
+	}
 	t.Run("an abandoned download is removed before a pod starts", func(t *testing.T) {
 		n := newTestNode(t)
-		v := n.hostPath("db", "srv/db", files{"b": "old", stage + "new/a": "new"})
+		v := n.hostPath("db", "srv/db", withStageMarker(files{"b": "old", stage + "new/a": "new"}))
+		n.recordStage(v.Path)
 		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
 		wantFiles(t, v.Path, files{"b": "old"})
 		if exists(v.Path + "/" + stage) {
@@ -442,8 +447,10 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 	t.Run("the files of a container are not moved", func(t *testing.T) {
 		n := newTestNode(t)
 		v := n.hostPath("db", "srv/db", halfMoved)
+		n.recordStage(v.Path)
 		startContainer(t, v.Path, "rw")
 		wantError(t, n.checkMount(New(n.cfg), v), "in use by a container on this host")
+		wantError(t, New(n.cfg).CheckHostPath(v.Path), "only a part of its files")
 		wantFiles(t, v.Path, halfMoved)
 	})
 }
@@ -452,7 +459,8 @@ func TestInterruptedRestoreLeavesRoomForItsRepeat(t *testing.T) {
 	large := strings.Repeat("n", 3<<20)
 	for name, interrupt := range map[string]func(*testNode) *Volume{
 		"hostPath": func(n *testNode) *Volume {
-			return n.hostPath("db", "disk/db", files{"old": large, ".holdfast-import/new/new": large})
+			n.recordStage("")
+			return n.hostPath("db", "disk/db", withStageMarker(files{"old": large, ".holdfast-import/new/new": large}))
 		},
 		"directory": func(n *testNode) *Volume {
 			v := n.directory("db", files{"old": large})
@@ -468,31 +476,6 @@ func TestInterruptedRestoreLeavesRoomForItsRepeat(t *testing.T) {
 			testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: {"new": large}}}, Overwrite, v))
 			wantFiles(t, v.Path, files{"new": large})
 		})
-	}
-}
-
-func TestUnfinishedSwapOfTheLastRelease(t *testing.T) {
-	n := newTestNode(t)
-	present := files{"b": "written since", legacyStage + "/old/a": "old", legacyStage + "/new/a": "new"}
-	v := n.hostPath("db", "srv", present)
-	gate := New(n.cfg)
-	testkit.Must(t, n.checkMount(gate, v))
-	_, omitted, err := n.read(v, SessionConfig{})
-	switch problems := gate.Problems(allUsed); {
-	case err != nil:
-		t.Error(err)
-	case len(omitted) != 1:
-		t.Errorf("got the omissions %v, want one", omitted)
-	case len(problems) != 1:
-		t.Errorf("got the problems %v, want one", problems)
-	}
-	wantFiles(t, v.Path, present)
-
-	testkit.Must(t, n.restore(archiveOf(v), Overwrite, v))
-	testkit.Must(t, n.checkMount(gate, v))
-	wantFiles(t, v.Path, newFiles())
-	if problems := gate.Problems(allUsed); len(problems) > 0 {
-		t.Errorf("after the import: got %v", problems)
 	}
 }
 

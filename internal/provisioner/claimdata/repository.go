@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -49,12 +50,13 @@ type Upload struct {
 	// Empty indicates that the volume has no files.
 	Empty bool
 
-	// Mount is a mount of the files that is attached nowhere. It is nil for a raw device.
+	// Mount is a mount of the files that is attached nowhere. It is nil for a raw device. A pod may replace
+	// any file meanwhile, so the reader must follow no link and open no device.
 	Mount *os.File
-	// Omit lists paths, relative to Mount, that are not the volume's data. Neither is anything with a
-	// name in OmitNames.
-	Omit      []string
-	OmitNames []string
+	// Omit lists paths, relative to Mount, that are not the volume's data. A directory among them is stored
+	// empty, and one in Internal not at all.
+	Omit     []string
+	Internal []string
 	// Device is the content of a raw device.
 	Device *os.File
 
@@ -62,22 +64,13 @@ type Upload struct {
 	Progress func(bytes int64)
 }
 
-// detachedView returns a read-only mount of dir, without the mounts inside it, that is attached nowhere.
+// detachedView returns a mount of dir, without the mounts inside it, that is attached nowhere.
 func detachedView(dir string) (*os.File, error) {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return nil, &os.PathError{Op: "open_tree", Path: dir, Err: err}
 	}
-	mount := os.NewFile(uintptr(fd), dir)
-	restrict(mount)
-	return mount, nil
-}
-
-// restrict makes a mount read-only. It also prevents the reader, which is root, from following a
-// link that a pod has just put in the place of a directory. Kernels before 5.14 can do neither.
-func restrict(mount *os.File) {
-	attributes := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSYMFOLLOW}
-	_ = unix.MountSetattr(int(mount.Fd()), "", unix.AT_EMPTY_PATH, attributes)
+	return os.NewFile(uintptr(fd), dir), nil
 }
 
 // uploadDirectory uploads the files of a volume directly from path.
@@ -89,7 +82,6 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 	defer filesystem.close()
 	if filesystem.mount != nil {
 		u.Mount = filesystem.mount
-		restrict(u.Mount)
 	} else {
 		u.Mount, err = detachedView(filesystem.dir)
 		if err != nil {
@@ -103,8 +95,14 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 		return "", err
 	}
 	// The view shows the files that a mount hides, which no pod sees.
-	u.Omit = slices.Concat(treeOf(path, mounts).Foreign, u.Volume.omittedPaths)
-	u.OmitNames = []string{treetar.StageName, treetar.TrashName}
+	u.Omit = slices.Concat(enclavePaths(mounts), u.Volume.omittedPaths)
+	u.Internal = s.internalPaths(filesystem.dir)
+	for _, name := range []string{treetar.StageName, treetar.TrashName} {
+		// A restore may create it during the upload. If a pod does, the next backup has it.
+		if !exists(filepath.Join(filesystem.dir, name)) {
+			u.Internal = append(u.Internal, name)
+		}
+	}
 	u.Progress = s.advance
 	s.progress.Begin(u.Volume.Claim, u.Volume.Bytes)
 	return repository.Upload(ctx, u)

@@ -121,7 +121,7 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	reserve, hasTrash := g.trashReserve(d)
 	if !hasTrash {
 		reserve = g.ownTrashReserve(d)
-		hasTrash = exists(filepath.Join(topOf(realPath(d.dir)), treetar.TrashName))
+		hasTrash = len(g.trashPaths(topOf(realPath(d.dir)))) > 0
 	}
 	if !hasTrash {
 		return 0
@@ -169,7 +169,7 @@ func (p *Plan) planSpace(ctx context.Context) error {
 	expected := map[diskID]int64{}
 	for _, d := range demands {
 		total[d.disk.id] += d.bytes
-		expected[d.disk.id] += expectedBytes(ctx, d)
+		expected[d.disk.id] += p.expectedBytes(ctx, d)
 	}
 	if err := p.planEvictions(ctx, demands, expected); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (p *Plan) planSpace(ctx context.Context) error {
 
 // expectedBytes returns what a change is expected to write. A stream of unknown size is most likely another version
 // of the present data. That estimate decides only about the trash, and never rejects the change.
-func expectedBytes(ctx context.Context, d demand) int64 {
+func (p *Plan) expectedBytes(ctx context.Context, d demand) int64 {
 	c := d.change
 	if d.bytes > 0 || c.Need != (Usage{}) || c.Action != Replace || c.damaged {
 		return d.bytes
@@ -204,7 +204,7 @@ func expectedBytes(ctx context.Context, d demand) int64 {
 		return 0 // The write reports it.
 	}
 	defer top.close()
-	present, _ := treetar.Measure(ctx, treeOf(top.dir, c.enclaves)) // Damaged data must not prevent its own replacement.
+	present, _ := treetar.Measure(ctx, p.session.dataTree(top.dir, enclavePaths(c.enclaves)...)) // Damaged data must not prevent its own replacement.
 	return present.Space
 }
 
@@ -261,7 +261,7 @@ func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
 	case c.Action != Replace, c.damaged, isDevice(c.at.path):
 		return 0, nil
 	}
-	survey, err := treetar.Measure(ctx, treeOf(c.at.path, c.enclaves))
+	survey, err := treetar.Measure(ctx, p.session.dataTree(c.at.path, enclavePaths(c.enclaves)...))
 	return survey.Space, err
 }
 
@@ -290,11 +290,14 @@ func (p *Plan) chooseMethod(ctx context.Context, c *Change) (demand, error) {
 	}
 
 	// What an interrupted command has written is removed before the new data is written.
-	abandoned, err := treetar.StagedSpace(ctx, filesystem.dir)
-	if err != nil {
-		return demand{}, err
+	bytes := c.Need.Space
+	for _, r := range p.session.stageRecords() {
+		abandoned, err := r.id.Space(ctx, filesystem.dir)
+		if err != nil {
+			return demand{}, err
+		}
+		bytes = max(bytes-abandoned, 0)
 	}
-	bytes := max(c.Need.Space-abandoned, 0)
 	if bytes > 0 {
 		bytes += stageOverhead
 	}
@@ -360,7 +363,7 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	s := p.session
 	e := &c.entry
 	*e = s.newEntry(c.Volume, c.at)
-	e.Unchanged = sets.List(sets.New(treeOf(c.at.path, c.enclaves).Foreign...).Insert(c.Excluded...))
+	e.Unchanged = sets.List(sets.New(p.session.dataTree(c.at.path, enclavePaths(c.enclaves)...).Foreign...).Insert(c.Excluded...))
 	e.Whole = c.newVolume
 	if c.newVolume {
 		e.Pool = string(c.at.pool)

@@ -151,7 +151,7 @@ func (u *uploader) setAside(ctx context.Context, m *member) (err error) {
 
 // capture records the files of a volume that does not change meanwhile.
 func (u *uploader) capture(ctx context.Context, m *member, j *job) error {
-	return m.withTree(ctx, func(tree treetar.Tree) (err error) {
+	return u.withTree(ctx, m, func(tree treetar.Tree) (err error) {
 		j.capture, err = treetar.NewCapture(ctx, tree, treetar.CaptureConfig{
 			Scanned:  j.scanned,
 			Spool:    j.spool,

@@ -135,7 +135,7 @@ func (s *Session) compareSample(ctx context.Context, v *Volume, stored Stored, d
 	if s.recheck(ctx, m) != nil {
 		return nil // a volume that is gone says nothing about its snapshot
 	}
-	return m.withTree(ctx, func(tree treetar.Tree) error { return stored.Sample.Compare(tree.Dir, dir) })
+	return s.withTree(ctx, m, func(tree treetar.Tree) error { return stored.Sample.Compare(tree.Dir, dir) })
 }
 
 func (u *uploader) close() {
@@ -159,7 +159,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 		return nil
 	}
 	for drafts := 0; ; drafts++ {
-		if err := j.scan(ctx, m); err != nil {
+		if err := u.scan(ctx, m, j); err != nil {
 			return err
 		}
 		// Files that are being written are not counted, because a draft omits them.
@@ -184,8 +184,8 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 	}
 }
 
-func (j *job) scan(ctx context.Context, m *member) error {
-	return m.withTree(ctx, func(tree treetar.Tree) (err error) {
+func (u *uploader) scan(ctx context.Context, m *member, j *job) error {
+	return u.withTree(ctx, m, func(tree treetar.Tree) (err error) {
 		j.scanned, err = treetar.Scan(ctx, tree, j.scanned)
 		if err != nil {
 			return err
@@ -217,7 +217,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 	if u.errView != nil && m.copy == "" {
 		// The files of a frozen volume settle; see below.
 		retry.Sleep(ctx, treetar.SettleTime)
-		if err := j.scan(ctx, m); err != nil {
+		if err := u.scan(ctx, m, j); err != nil {
 			return err
 		}
 	}
@@ -254,7 +254,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 }
 
 func (u *uploader) uploadView(ctx context.Context, m *member, files *treetar.Capture, upload Upload) (snapshot string, _ error) {
-	err := m.withTree(ctx, func(tree treetar.Tree) error {
+	err := u.withTree(ctx, m, func(tree treetar.Tree) error {
 		view, err := files.View(tree.Dir)
 		if err != nil {
 			return err

@@ -84,7 +84,7 @@ func (s *Session) uploadDevice(ctx context.Context, repository Repository, path 
 func (s *Session) uploadFiles(ctx context.Context, repository Repository, at place, u Upload) (snapshot string, _ error) {
 	v := u.Volume
 	m := &member{Volume: v, at: at}
-	err := m.withTree(ctx, func(tree treetar.Tree) error {
+	err := s.withTree(ctx, m, func(tree treetar.Tree) error {
 		top, err := treetar.ReadAttributes(tree.Dir)
 		if err != nil {
 			return err
@@ -94,7 +94,7 @@ func (s *Session) uploadFiles(ctx context.Context, repository Repository, at pla
 		if err != nil || !isDevice(at.path) {
 			return err
 		}
-		// Survey does not mount a device.
+		// Survey sets no size for a device.
 		survey, err := treetar.Measure(ctx, tree)
 		v.Bytes = survey.Bytes
 		v.Usage = survey.Usage

@@ -170,7 +170,7 @@ func (s *Session) isEmpty(e poolEntry) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return treetar.IsEmpty(treetar.Tree{Dir: dir})
+	return treetar.IsEmpty(s.dataTree(dir))
 }
 
 // isReachableIn reports whether the provisioner would find the directory of v in pool. It searches all

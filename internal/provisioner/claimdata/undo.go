@@ -131,7 +131,7 @@ func (p *Plan) planUndo(ctx context.Context, u *Undo, claim string, objects Obje
 		return nil, err
 	}
 	defer top.close()
-	if err := p.session.recoverTree(v, top, false); err != nil {
+	if err := p.session.recoverTree(v, top); err != nil {
 		return nil, err
 	}
 

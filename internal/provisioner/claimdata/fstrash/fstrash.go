@@ -1,5 +1,5 @@
 // Package fstrash retains replaced data where it cannot be renamed into the trash of a pool: on another
-// filesystem, or inside a quota. Backups and restores pass over the trash's directory.
+// filesystem, or inside a quota. Backups and restores pass over the data in the trash.
 //
 // A pod may be able to write to the directory above the trash, so the trash is never reached through a symlink.
 package fstrash
@@ -51,8 +51,47 @@ func (t Trash) Has(name string) bool {
 	}) == nil
 }
 
+// PathsOf returns where the trash has any data with those names, complete or not, relative to t. If the trash has
+// nothing else, the result is its own directory. Anything else may be the data of a pod that has created the directory.
+func (t Trash) PathsOf(names []string) (paths []string) {
+	if len(names) == 0 {
+		return nil
+	}
+	_ = t.with(func(dir string) error { // Without a trash, there are no paths.
+		for _, name := range names {
+			for _, name := range []string{name, name + erasingSuffix} {
+				if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+					paths = append(paths, filepath.Join(treetar.TrashName, name))
+				}
+			}
+		}
+		if len(paths) > 0 && !hasMoreEntries(dir, len(paths)) {
+			paths = []string{treetar.TrashName}
+		}
+		return nil
+	})
+	return paths
+}
+
+// hasMoreEntries reports whether a directory may have more than n entries.
+func hasMoreEntries(dir string, n int) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return true
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(n + 1)
+	return err != nil || len(names) > n
+}
+
 // Put durably moves the directory from into the trash.
 func (t Trash) Put(from, name string) error {
+	// A file or a link of a pod must not keep a swap from completing.
+	if info, err := os.Lstat(t.Dir()); err == nil && !info.IsDir() {
+		if err := os.Rename(t.Dir(), filepath.Join(string(t), treetar.ConflictName())); err != nil {
+			return err
+		}
+	}
 	if err := os.Mkdir(t.Dir(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}

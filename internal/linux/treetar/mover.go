@@ -1,0 +1,194 @@
+package treetar
+
+import (
+	"archive/tar"
+	"errors"
+	"io"
+	"os"
+	"path"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// A mover moves the content of a tree between its top and its stage, around the foreign paths. The
+// directories that lead to those paths stay where they are, and their content is moved instead.
+type mover struct {
+	root    *os.Root
+	foreign []string
+	// stage is the name of the stage, or "" if nothing is moved.
+	stage string
+}
+
+func newMover(root *os.Root, tree Tree, stage string) mover {
+	return mover{root: root, foreign: slices.Concat(tree.Foreign, tree.Internal), stage: stage}
+}
+
+// inStage returns the path of a file in the stage, relative to the top of the tree.
+func (m mover) inStage(names ...string) string { return path.Join(m.stage, path.Join(names...)) }
+
+// isForeign reports whether a path of the tree is never moved.
+func (m mover) isForeign(name string) bool {
+	return name == m.stage || slices.Contains(m.foreign, name)
+}
+
+// foreignAncestorsIn returns the names of the subdirectories of dir that lead to a foreign path. dir
+// is relative to the top of the tree.
+func (m mover) foreignAncestorsIn(dir string) (names []string) {
+	for _, foreign := range m.foreign {
+		for ancestor := path.Dir(foreign); ancestor != "." && ancestor != "/"; ancestor = path.Dir(ancestor) {
+			if path.Dir(ancestor) != dir || m.isForeign(ancestor) {
+				continue
+			}
+			if name := path.Base(ancestor); !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// moveAll durably moves the content of one directory to another. dir is the path that this content has
+// when it is in place in the tree, and is what the foreign paths are compared with. For example, from
+// may be "a/b" in the stage's directory incoming, and then both to and dir are "a/b".
+func (m mover) moveAll(from, to, dir string) error {
+	for {
+		names, err := m.movableNames(from, dir)
+		if err != nil {
+			return err
+		}
+		if len(names) == 0 {
+			break
+		}
+		for _, name := range names {
+			if path.Join(to, name) == lostAndFound {
+				// The new content brings its own lost+found. If the old one is not empty, it is set aside.
+				_ = m.root.Remove(lostAndFound)
+			}
+			if err := m.move(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, name := range m.foreignAncestorsIn(dir) {
+		if err := m.moveAncestor(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return inDir(m.root, to, (*os.File).Sync)
+}
+
+// moveAncestor is moveAll for a directory that leads to a foreign path, and that may be missing on
+// either side.
+func (m mover) moveAncestor(from, to, dir string) error {
+	if !m.isDir(from) {
+		return nil
+	}
+	attributes, err := attributesAt(m.root, from)
+	if err != nil {
+		return err
+	}
+	if err := m.ensureDir(to); err != nil {
+		return err
+	}
+	if err := m.moveAll(from, to, dir); err != nil {
+		return err
+	}
+	return setAttributesAt(m.root, to, attributes)
+}
+
+func (m mover) isDir(name string) bool {
+	info, err := m.root.Lstat(name)
+	return err == nil && info.IsDir()
+}
+
+// isEmpty reports whether a directory of the tree contains no data.
+func (m mover) isEmpty(dir string) (bool, error) {
+	names, err := m.movableNames(dir, dir)
+	if err != nil || len(names) > 0 {
+		return false, err
+	}
+	for _, name := range m.foreignAncestorsIn(dir) {
+		child := path.Join(dir, name)
+		if !m.isDir(child) {
+			continue
+		}
+		if empty, err := m.isEmpty(child); err != nil || !empty {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// movableNames returns a batch of the names that can be moved out of the directory at. dir is the path
+// of that content in the tree, as for moveAll. The result is empty only if no such name is left.
+func (m mover) movableNames(at, dir string) (names []string, _ error) {
+	ancestors := m.foreignAncestorsIn(dir)
+	stays := func(name string) bool {
+		switch {
+		case m.isForeign(path.Join(dir, name)):
+			return true
+		case slices.Contains(ancestors, name):
+			return m.isDir(path.Join(at, name))
+		case at != ".":
+			return false
+		default:
+			return m.isEmptyLostAndFound(name)
+		}
+	}
+	err := inDir(m.root, at, func(f *os.File) error {
+		for len(names) == 0 {
+			batch, err := f.Readdirnames(dirBatch)
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			names = slices.DeleteFunc(batch, stays)
+		}
+		return nil
+	})
+	return names, err
+}
+
+func (m mover) isEmptyLostAndFound(name string) bool {
+	if name != lostAndFound || !m.isDir(name) {
+		return false
+	}
+	names, err := m.movableNames(name, name)
+	return err == nil && len(names) == 0
+}
+
+func attributesAt(root *os.Root, dir string) (h *tar.Header, err error) {
+	err = inDir(root, dir, func(f *os.File) error {
+		h, err = attributesOf(f)
+		return err
+	})
+	return h, err
+}
+
+func setAttributesAt(root *os.Root, dir string, h *tar.Header) error {
+	return inDir(root, dir, func(f *os.File) error {
+		n := node{f, "."}
+		if err := n.removeACLs(); err != nil {
+			return err
+		}
+		return n.setAttributes(h)
+	})
+}
+
+func exists(root *os.Root, name string) bool {
+	_, err := root.Lstat(name)
+	return err == nil
+}
+
+func inDir(root *os.Root, dir string, use func(*os.File) error) error {
+	f, err := root.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return use(f)
+}

@@ -1,0 +1,58 @@
+package claimdata
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+)
+
+// A lookalike is the path of a directory that resembles a stage, and has no [stageRecord]. A pod may have created it. Or
+// it is left from a restore by a release before 0.10.0, or by a node whose root directory is lost. The node cannot
+// distinguish these cases, so it treats the directory as ordinary data, and warns.
+type lookalike string
+
+// lookalikeIn returns the lookalike at the top of a filesystem, or "".
+func (g *Gate) lookalikeIn(top filesystem) lookalike {
+	isRecorded := func(r *stageRecord) bool { return r.id.Find(top.dir) == treetar.StageName }
+	if !treetar.ResemblesStage(top.dir) || slices.ContainsFunc(g.stageRecords(), isRecorded) {
+		return ""
+	}
+	return lookalike(top.describe(filepath.Join(top.dir, treetar.StageName)))
+}
+
+func (l lookalike) cause() string {
+	return fmt.Sprintf("%s looks like the rest of an interrupted restore or import, of which this node has no record, so no file was moved", string(l))
+}
+
+func (l lookalike) remedy() string {
+	return "if a restore or an import was interrupted, the volume may have only a part of its files: stop its pods, and repeat that command " +
+		"with --overwrite, which replaces the present files; otherwise rename " + shellword.Prose(string(l)) + ", and restart the pods"
+}
+
+// setLookalike stores the finding about a claim or a host directory, or removes it if found is empty.
+func (g *Gate) setLookalike(name string, found lookalike) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if found == "" {
+		delete(g.lookalikes, name)
+	} else {
+		g.lookalikes[name] = found
+	}
+}
+
+func (g *Gate) lookalikeProblems(isUsed func(name string) bool) (problems []health.Problem) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(g.lookalikes)) {
+		if found := g.lookalikes[name]; isUsed(name) {
+			problem := health.Problem{Code: health.VolumeFailed, Severity: health.Warning, Message: found.cause(), Hint: found.remedy()}
+			problems = append(problems, about(name, problem))
+		}
+	}
+	return problems
+}
