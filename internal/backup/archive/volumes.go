@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -27,10 +28,50 @@ const (
 // volumeDir returns the directory of a claim's data in a backup.
 func volumeDir(claim string) string { return "volumes/" + claim }
 
+// A ReadError is returned for a backup that has failed because of the claims that it names, and not because of its
+// destination. A backup without those claims may succeed.
+type ReadError struct {
+	Claims []string
+	Err    error
+}
+
+func (e *ReadError) Error() string {
+	return fmt.Sprintf("claim %s: %v", strings.Join(e.Claims, ", "), e.Err)
+}
+
+func (e *ReadError) Unwrap() error { return e.Err }
+
+// newReadError blames an error on one claim of a group if that is known, and otherwise on all of them.
+func newReadError(group []*claimdata.Volume, err error) *ReadError {
+	if one, ok := errors.AsType[*claimdata.ClaimError](err); ok {
+		return &ReadError{Claims: []string{one.Claim}, Err: one.Err}
+	}
+	all := &ReadError{Err: err}
+	for _, v := range group {
+		all.Claims = append(all.Claims, v.Claim)
+	}
+	return all
+}
+
+// A destination notes whether a write has failed.
+type destination struct {
+	io.Writer
+	hasFailed atomic.Bool // The compressor writes from its own goroutines.
+}
+
+func (d *destination) Write(p []byte) (int, error) {
+	n, err := d.Writer.Write(p)
+	if err != nil {
+		d.hasFailed.Store(true)
+	}
+	return n, err
+}
+
 // WriteWithVolumes writes a backup that ends with the data of the index's volumes, each group of which is read as
 // of one instant. content yields the index's files, one after the other.
 func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, groups [][]*claimdata.Volume, content io.Reader, session *claimdata.Session) (err error) {
-	zip, err := zstd.NewWriter(w, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
+	output := &destination{Writer: w}
+	zip, err := zstd.NewWriter(output, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
 		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
 	if err != nil {
 		return err
@@ -54,8 +95,8 @@ func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, groups [][]
 	}
 	for _, group := range groups {
 		err := session.Read(ctx, group, archive, volumeDir)
-		if err != nil && len(group) == 1 {
-			return fmt.Errorf("claim %s: %w", group[0].Claim, err)
+		if err != nil && ctx.Err() == nil && !output.hasFailed.Load() {
+			return newReadError(group, err)
 		}
 		if err != nil {
 			return err

@@ -62,8 +62,8 @@ func (c Created) Missing() (missing []claimdata.Omission) {
 	return missing
 }
 
-// Create writes a backup of the node, whether or not it is running. A claim that is known to be unreadable
-// beforehand is left out, so that one lost disk does not prevent the backup of all other claims. An
+// Create writes a backup of the node, whether or not it is running. A claim that cannot be read is left
+// out, so that it does not prevent the backup of all other claims; see [creation.runUntilComplete]. An
 // existing file is replaced only once the backup is complete, and only if the replacement loses no data.
 func Create(ctx context.Context, c Config) (Created, error) {
 	var done Created
@@ -71,7 +71,7 @@ func Create(ctx context.Context, c Config) (Created, error) {
 		if err := a.CheckManifestDir(ctx); err != nil {
 			return err
 		}
-		b := &creation{Config: c, Access: a, dir: a.TempDir()}
+		b := &creation{Config: c, Access: a, dir: a.TempDir(), failed: map[string]error{}}
 		if c.File != "" {
 			b.dir = filepath.Dir(c.File)
 			if err := a.Gate.CheckResponds(ctx, b.dir); err != nil {
@@ -87,7 +87,7 @@ func Create(ctx context.Context, c Config) (Created, error) {
 		}
 
 		c.Progress.Step("copying the store")
-		err := a.WithStoreCopy(ctx, b.dir, b.reserved, func(store string) error { return b.run(ctx, store) })
+		err := a.WithStoreCopy(ctx, b.dir, b.reserved, func(store string) error { return b.runUntilComplete(ctx, store) })
 		done = b.done
 		if err != nil {
 			return err
@@ -107,6 +107,28 @@ type creation struct {
 	reserved tempfile.Reserve
 	done     Created
 	copied   []types.UID // the claims whose data is in the backup
+	// failed has the error of each claim that has failed during an earlier attempt.
+	failed map[string]error
+}
+
+// runUntilComplete starts over without each claim that fails while it is read. A backup begins with its index, which
+// must name all that is omitted. A stream cannot be written again, so it fails as a whole.
+func (b *creation) runUntilComplete(ctx context.Context, store string) error {
+	for {
+		b.copied = nil
+		err := b.run(ctx, store)
+		failure, ok := errors.AsType[*archive.ReadError](err)
+		if !ok {
+			return err
+		}
+		if b.File == "" {
+			return fmt.Errorf("%w; to save the other claims, write to a file, or add --exclude-claim", err)
+		}
+		for _, claim := range failure.Claims {
+			b.failed[claim] = failure.Err
+		}
+		b.Progress.Step(fmt.Sprintf("Warning: starting over without %v", failure))
+	}
 }
 
 // run writes the backup. store is the path of a copy of the store.
@@ -227,6 +249,10 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 			if session.Check(ctx, v) != nil {
 				unreadable = append(unreadable, v.Claim)
 			}
+			continue
+		}
+		if err := b.failed[v.Claim]; err != nil {
+			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: true})
 			continue
 		}
 		omittedInside, err := session.Survey(ctx, v)
