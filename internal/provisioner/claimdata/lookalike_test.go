@@ -149,6 +149,19 @@ func TestStageWithoutRecordIsReported(t *testing.T) {
 	}
 }
 
+// An earlier release has entered the restore in the undo log, and was killed during the swap.
+func TestUndoOfStageWithoutRecord(t *testing.T) {
+	n := newTestNode(t)
+	content := imitations()["committed stage"]
+	v := n.hostPath("db", "srv", content)
+	plan, err := n.open(SessionConfig{}).Plan(t.Context(), archiveOf(v).targets(v), PlanOptions{Conflict: Overwrite})
+	testkit.Must(t, err)
+	plan.begin()
+
+	wantError(t, n.undo(), "may have only a part of its files")
+	wantFiles(t, v.Path, content)
+}
+
 func TestStageRecordOutlastsMissingDisk(t *testing.T) {
 	n := newTestNode(t)
 	smallDisk(t, n.path("disk"), "8m")

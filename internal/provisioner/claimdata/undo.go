@@ -149,6 +149,9 @@ func (p *Plan) planUndo(ctx context.Context, u *Undo, claim string, objects Obje
 			return c, nil
 		}
 	}
+	if found := p.session.lookalikeIn(top); found != "" {
+		return nil, fmt.Errorf("%s: %s", found.cause(), found.remedy())
+	}
 	c.notef("the restore was interrupted before it changed this data")
 	return c, nil
 }
