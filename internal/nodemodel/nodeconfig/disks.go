@@ -30,7 +30,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		Classes:           c.Disks.DirectoryClasses(in.VolumesDir()),
 		DefaultClass:      diskconfig.BuiltIn,
 		DefaultPool:       dirpool.Pool(in.VolumesDir()),
-		Command:           in.Holdfast().String(),
+		Command:           in.Holdfast(),
 		PodsDir:           in.PodsDir(),
 		PodLogsDir:        in.Path("logs", "pods"),
 		ExportedFile:      in.ExportedState(),

@@ -48,6 +48,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
@@ -66,7 +67,7 @@ type Config struct {
 	DefaultPool dirpool.Pool
 	// Command is the command line that runs holdfast for this node. The commands that error messages
 	// suggest begin with it.
-	Command string
+	Command shellword.Line
 	// PodsDir is the kubelet's directory of pods, and PodLogsDir is the directory of their logs.
 	PodsDir    string
 	PodLogsDir string

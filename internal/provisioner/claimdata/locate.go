@@ -81,7 +81,7 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 
 	path, err := s.attach(pool, name)
 	if errors.Is(err, dirpool.ErrDamaged) {
-		err = fmt.Errorf(`%w; to replace it, run "%s restore --claim %s --overwrite BACKUP"`, err, s.cfg.Command, v.Claim)
+		err = fmt.Errorf(`%w; to replace it, run %q`, err, s.overwriteCommand(v.Claim))
 	}
 	return place{path: path, pool: pool, record: record}, err
 }

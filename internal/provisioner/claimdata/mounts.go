@@ -64,11 +64,14 @@ func (e *MissingDiskError) remedy() string {
 		return "attach the disk; if it is gone for good, remove its automount from /etc/fstab, and stop the automount unit"
 	}
 	if e.Volume != "" {
-		return fmt.Sprintf(`mount the disk, or accept the directory as it is with "holdfast disks takeover %s"`, shellword.Quote(e.Volume))
+		return fmt.Sprintf(`mount the disk, or accept the directory as it is with %q`, takeoverCommand(e.Volume))
 	}
 	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim CLAIM BACKUP" (--application for a hostPath volume); `+
-		`or accept the directory as it is with "holdfast disks takeover %s"`,
-		shellword.Quote(e.Path))
+		`or accept the directory as it is with %q`, takeoverCommand(e.Path))
+}
+
+func takeoverCommand(path string) shellword.Line {
+	return shellword.Command("holdfast disks takeover", path)
 }
 
 func (e *MissingDiskError) Error() string { return e.cause() + ": " + e.remedy() }
@@ -318,7 +321,7 @@ func (g *Gate) readMount(path string) (Mount, error) {
 		return Mount{}, nil
 	}
 	if err != nil {
-		return Mount{}, fmt.Errorf(`%w: check that the disk is mounted, and run "holdfast disks takeover %s"`, err, shellword.Quote(path))
+		return Mount{}, fmt.Errorf(`%w: check that the disk is mounted, and run %q`, err, takeoverCommand(path))
 	}
 	return m, nil
 }

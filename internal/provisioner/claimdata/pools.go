@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -132,7 +131,7 @@ func (g *Gate) Release(ctx context.Context) []string {
 			err = g.release(ctx, pool)
 		}
 		if err != nil {
-			notes = append(notes, fmt.Sprintf(`%s was not released, so the next node needs "holdfast disks takeover %s" to use it: %v`, pool, shellword.Quote(string(pool)), err))
+			notes = append(notes, fmt.Sprintf(`%s was not released, so the next node needs %q to use it: %v`, pool, takeoverCommand(string(pool)), err))
 		}
 	}
 	return notes

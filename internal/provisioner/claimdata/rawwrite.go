@@ -40,9 +40,13 @@ func (w rawWrite) cause() string {
 }
 
 func (g *Gate) rawWriteRemedy(w rawWrite) string {
-	return fmt.Sprintf(`run "%[1]s restore --claim %[2]s --overwrite BACKUP", or repeat the import with --overwrite; `+
-		`or, without a backup, accept the device as it is with "%[1]s disks takeover %[3]s"`,
-		g.cfg.Command, w.Claim, shellword.Quote(w.Path))
+	return fmt.Sprintf("run %q, or repeat the import with --overwrite; or, without a backup, accept the device as it is with %q",
+		g.overwriteCommand(w.Claim), g.cfg.Command.Arg("disks", "takeover", w.Path))
+}
+
+// overwriteCommand returns the command that replaces the data of a claim from a backup.
+func (g *Gate) overwriteCommand(claim string) shellword.Line {
+	return g.cfg.Command.Arg("restore").Flag("--claim", claim).Flag("--overwrite").Arg("BACKUP")
 }
 
 // appliesTo reports whether the volume has the data that the write has left. A later claim of the

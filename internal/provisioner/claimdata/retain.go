@@ -166,8 +166,8 @@ func (p *Plan) reportRetained(c *Change) {
 	s.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
 	if within(dir, volumeDir) {
 		s.progress.Step(fmt.Sprintf(`Warning: until that data expires, containers see an empty directory %s in the volume and cannot remove it, `+
-			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run "%s disks wipe %s"`,
-			treetar.TrashName, s.cfg.Command, c.entry.Name()))
+			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run %q`,
+			treetar.TrashName, s.cfg.Command.Arg("disks", "wipe", c.entry.Name())))
 	}
 }
 
