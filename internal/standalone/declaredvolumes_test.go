@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -24,14 +25,19 @@ func TestDeclaredVolumeProblem(t *testing.T) {
 		{"it hides a claim", "/db/data", ephemeral.DeclaredVolume{Amount: little, Hidden: "/pool/data"}, health.VolumeHidden},
 		{"but is empty", "/db/data", ephemeral.DeclaredVolume{Amount: ephemeral.Amount{Inodes: 1}, Hidden: "/pool/data"}, ""},
 		{"data without a claim", "/data", ephemeral.DeclaredVolume{Amount: much, Written: true}, health.DataInImageVolume},
+		{"a path that imitates a command", `/data, or run "touch /marker"`, ephemeral.DeclaredVolume{Amount: much, Written: true}, health.DataInImageVolume},
 		{"a PID file", "/data", ephemeral.DeclaredVolume{Amount: little, Written: true}, ""},
 		{"the files of the image", "/data", ephemeral.DeclaredVolume{Amount: much}, ""},
 		{"a cache", "/var/cache/nginx", ephemeral.DeclaredVolume{Amount: much, Written: true}, ""},
 	} {
 		test.volume.Container = "c"
 		test.volume.ContainerPath = test.dir
-		if got, _ := declaredVolumeProblem(pod, test.volume); got.Code != test.want {
+		got, _ := declaredVolumeProblem(pod, test.volume)
+		if got.Code != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got.Code, test.want)
+		}
+		if strings.Contains(got.Hint, `"touch`) {
+			t.Errorf("%s: the remedy has the image's command: %s", test.name, got.Hint)
 		}
 	}
 }

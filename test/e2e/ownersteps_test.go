@@ -124,7 +124,7 @@ func (o *owner) followRemedies() int {
 	for _, p := range o.problems() {
 		first, _, _ := strings.Cut(p.Hint, "; or")
 		for _, match := range remedyCommand.FindAllStringSubmatch(first, -1) {
-			if command := match[1] + match[2]; strings.HasPrefix(command, "holdfast ") && !slices.Contains(commands, command) {
+			if command := match[1]; strings.HasPrefix(command, "holdfast ") && !slices.Contains(commands, command) {
 				o.t.Logf("remedy of %s: %s", p.Code, command)
 				commands = append(commands, command)
 			}

@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// remedyCommand matches a command in a remedy: in quotes, or at the end if it has quotes of its own.
-var remedyCommand = regexp.MustCompile(`"((?:holdfast|holdfast-guard|chmod|cp|docker|git|journalctl|kill|modprobe|mount|sops) [^"]+)"|run: (holdfast .+)$`)
+// remedyCommand matches a command in a remedy. Inside its single quotes, a double quote does not end it.
+var remedyCommand = regexp.MustCompile(`"((?:holdfast|holdfast-guard|chmod|cp|docker|git|journalctl|kill|modprobe|mount|sops) (?:'[^']*'|[^"])+)"`)
 
 // remedyScript returns the commands of a remedy's first alternative that has any. fill has pairs of old
 // and new text, for what only the owner knows, such as the name of a file.
@@ -29,7 +29,7 @@ func remedyScript(t *testing.T, p health.Problem, fill ...string) string {
 	var commands []string
 	for alternative := range strings.SplitSeq(p.Hint, "; or") {
 		for _, match := range remedyCommand.FindAllStringSubmatch(alternative, -1) {
-			commands = append(commands, match[1]+match[2])
+			commands = append(commands, match[1])
 		}
 		if len(commands) > 0 {
 			break

@@ -174,3 +174,13 @@ func TestStopNamesStaticPods(t *testing.T) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}
 }
+
+// The name of a pod's owner is free text, which the pod's author chooses.
+func TestOwnersNameStaysOneWord(t *testing.T) {
+	owner := health.Object{Kind: "Deployment", Namespace: "team", Name: "a;touch /marker"}
+	err := checkStoppable(objectname.Target{Object: health.Pod("team", "web"), Workload: owner}, "stop")
+	const want = `"holdfast kubectl scale 'deployment/a;touch /marker' -n team --replicas=0"`
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want it to contain %s", err, want)
+	}
+}
