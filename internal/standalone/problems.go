@@ -19,6 +19,7 @@ import (
 	kubeletstats "github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -93,7 +94,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.containerWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
 		Ongoing:  n.monitor.Ongoing(),
 		Started:  r.Started,
-		Kubectl:  "holdfast kubectl",
+		Kubectl:  shellword.Command("holdfast kubectl"),
 		Silences: n.cfg.Silences,
 	}
 	var growth *v1alpha1.Growth

@@ -2,7 +2,6 @@ package rules
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
@@ -95,7 +94,7 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 		problems = append(problems, health.Problem{
 			Code: health.ClaimDeleting, Severity: health.Warning, Object: object, Pod: pod.Name, Since: deleted.Time,
 			Message: "the claim is being deleted: as soon as pod " + pod.Name + " stops, its data is deleted, unless the volume's reclaim policy is Retain",
-			Hint:    fmt.Sprintf(`to keep the data, first run: %s patch pv %s -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'`, e.Kubectl, claim.Spec.VolumeName),
+			Hint:    "to keep the data, first run " + e.Kubectl.Arg("patch", "pv", claim.Spec.VolumeName).Flag("-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`).Quoted(),
 		})
 	}
 	return problems

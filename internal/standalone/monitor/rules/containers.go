@@ -83,7 +83,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
 	case w.Reason == reason.CreateContainerError:
 		if match := privateMount.FindStringSubmatch(w.Message); match != nil {
-			p.Hint = fmt.Sprintf(`run "mount --make-rshared %s" where the node runs, and repeat that at each boot`, shellword.Quote(match[1]))
+			p.Hint = fmt.Sprintf("run %q where the node runs, and repeat that at each boot", shellword.Command("mount --make-rshared", match[1]))
 		}
 	case w.Reason == reason.PostStartHookError: // the message may quote the hook's output
 		p.Message = "the postStart hook of container " + s.Name + " fails"

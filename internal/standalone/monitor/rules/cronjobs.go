@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -100,5 +101,5 @@ func (e *evaluation) logsOfRuns(cronJob health.Object) string {
 	if !e.isStandalone() {
 		return "to see the cause, raise failedJobsHistoryLimit or ttlSecondsAfterFinished"
 	}
-	return `see "holdfast logs cronjob/` + cronJob.Name + " -n " + cronJob.Namespace + ` --previous"`
+	return "see " + shellword.Command("holdfast logs", "cronjob/"+cronJob.Name).Flag("-n", cronJob.Namespace).Flag("--previous").Quoted()
 }

@@ -47,10 +47,10 @@ func (e *evaluation) emptyClaimProblems() []health.Problem {
 		if message == "" {
 			continue
 		}
-		accept := fmt.Sprintf(`"%s annotate pvc %s -n %s %s=true"`, e.Kubectl, claim.Name, claim.Namespace, lifecycle.AnnAcceptContents)
+		accept := e.Kubectl.Arg("annotate", "pvc", claim.Name).Flag("-n", claim.Namespace).Arg(lifecycle.AnnAcceptContents + "=true")
 		problems = append(problems, health.Problem{
 			Code: health.ClaimStartedEmpty, Severity: health.Warning, Object: object, Message: message,
-			Hint: remedy + "; or, if the claim has the data that you want, run " + accept,
+			Hint: remedy + "; or, if the claim has the data that you want, run " + accept.Quoted(),
 		})
 	}
 	return problems

@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -86,5 +86,5 @@ func isCrash(exit journal.Exit) bool {
 }
 
 func previousLog(pod *v1.Pod, container string) string {
-	return fmt.Sprintf(`see "holdfast logs pod/%s -n %s -c %s --previous"`, pod.Name, pod.Namespace, container)
+	return "see " + shellword.Command("holdfast logs", "pod/"+pod.Name).Flag("-n", pod.Namespace).Flag("-c", container).Flag("--previous").Quoted()
 }

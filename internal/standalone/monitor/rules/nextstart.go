@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -98,7 +97,7 @@ func (e *evaluation) outdatedFiles() []health.Problem {
 func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
 	const prefix = "to apply the change, run "
 	if !e.rollsOut(workload) {
-		return prefix + fmt.Sprintf(`"holdfast restart %s -n %s"`, pod.Name, pod.Namespace)
+		return prefix + shellword.Command("holdfast restart", pod.Name).Flag("-n", pod.Namespace).Quoted()
 	}
 	for _, app := range e.Applications {
 		if !slices.Contains(app.Workloads, workload) {
@@ -108,7 +107,7 @@ func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
 		if slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool { return p.Name == name || p.Name == name+"-"+p.Spec.NodeName }) {
 			name = "app/" + name // the bare name would mean the pod
 		}
-		return prefix + `"holdfast restart ` + shellword.Quote(name) + `"`
+		return prefix + shellword.Command("holdfast restart", name).Quoted()
 	}
 	return prefix + e.command("rollout restart", workload)
 }

@@ -13,7 +13,6 @@ package rules
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/customstatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -93,7 +93,7 @@ type Input struct {
 	// Started is when a standalone node's agent started. It is zero for a cluster.
 	Started time.Time
 	// Kubectl is the command that remedies name. Default: kubectl.
-	Kubectl string
+	Kubectl shellword.Line
 }
 
 // An evaluation is an Input with its indexes.
@@ -145,7 +145,7 @@ func Evaluate(in Input) []health.Problem {
 }
 
 func newEvaluation(in Input) *evaluation {
-	in.Kubectl = cmp.Or(in.Kubectl, "kubectl")
+	in.Kubectl = cmp.Or(in.Kubectl, shellword.Command("kubectl"))
 	e := &evaluation{
 		Input:     in,
 		workloads: in.Workloads(),
@@ -218,11 +218,11 @@ func (e *evaluation) severityAfter(since time.Time) health.Severity {
 
 // command returns a quoted kubectl command that acts on an object.
 func (e *evaluation) command(verb string, o health.Object) string {
-	text := fmt.Sprintf("%s %s %s %s", e.Kubectl, verb, strings.ToLower(o.Kind), o.Name)
+	command := e.Kubectl.Arg(strings.Fields(verb)...).Arg(strings.ToLower(o.Kind), o.Name)
 	if o.Namespace != "" {
-		text += " -n " + o.Namespace
+		command = command.Flag("-n", o.Namespace)
 	}
-	return `"` + text + `"`
+	return command.Quoted()
 }
 
 // affected returns the objects that have one of the problems.

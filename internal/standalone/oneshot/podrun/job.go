@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // jobPollInterval is how often a Job's status is read. Its pods are watched instead,
@@ -152,7 +153,8 @@ func (w *jobWorkload) remove(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return failf(CodeFailed, "job %s still exists after %v: see \"holdfast kubectl describe job -n %s %s\"", name(w.job), timeout, w.job.Namespace, w.job.Name)
+			return failf(CodeFailed, "job %s still exists after %v: see %q", name(w.job), timeout,
+				shellword.Command("holdfast kubectl describe job").Flag("-n", w.job.Namespace).Arg(w.job.Name))
 		case <-tick.C:
 			job, err := jobs.Get(ctx, w.job.Name, metav1.GetOptions{})
 			isReplaced := err == nil && job.UID != w.job.UID
