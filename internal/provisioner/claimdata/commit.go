@@ -115,7 +115,7 @@ func (p *Plan) swapContent(c *Change) error {
 	top := c.staged.filesystem.dir
 	// The trash is looked for only now, because the commit of a volume inside this one may have created it.
 	stage.Keep(s.trashPaths(top))
-	retain := func(old string) error { return s.retain(c.entry, top, old) }
+	retain := func(old string) error { return s.retain(c.entry, c.staged.filesystem.pinned(), old) }
 	if c.undoes != nil {
 		err = commitRetained(stage, *c.undoes, top, retain)
 	} else {

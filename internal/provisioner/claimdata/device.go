@@ -35,11 +35,24 @@ type filesystem struct {
 	dir string
 	// mount is nil unless the volume is on a device.
 	mount *os.File
+	// top is the open directory, or nil; see openPinned.
+	top *os.File
+}
+
+// pinned returns a path of the top directory that no container can redirect.
+func (f filesystem) pinned() string {
+	if f.top == nil {
+		return f.dir
+	}
+	return "/proc/self/fd/" + strconv.Itoa(int(f.top.Fd()))
 }
 
 func (f filesystem) close() {
 	if f.mount != nil {
 		f.mount.Close()
+	}
+	if f.top != nil {
+		f.top.Close()
 	}
 }
 
@@ -79,7 +92,8 @@ func mountPointsOf(device string) (dirs []string, _ error) {
 // directory tree, so the mount disappears when this process exits, even if it is killed. A blank
 // device is formatted if format is set, and otherwise appears empty.
 func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (filesystem, error) {
-	if !isDevice(path) {
+	// A container can put a device node in the place of a Path.
+	if v.Kind == Path || !isDevice(path) {
 		return filesystem{dir: path}, nil
 	}
 	device, err := blockdev.Open(path)

@@ -14,6 +14,7 @@
 //	responds.go   the file server, if there is one, responds
 //	automount.go  the automount above it, if there is one, succeeds
 //	locate.go     the record names the claim as its owner
+//	links.go      the path has no symlink that a container can write
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written
 //	mounts.go     the data is really there: its disk is mounted

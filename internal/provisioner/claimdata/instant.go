@@ -26,12 +26,14 @@ type member struct {
 
 // withTree runs use with the files of a volume.
 func (g *Gate) withTree(ctx context.Context, m *member, use func(treetar.Tree) error) error {
-	filesystem, err := openFilesystem(ctx, m.Volume, m.source(), false)
+	filesystem, err := openPinned(ctx, m.Volume, m.source(), false)
 	if err != nil {
 		return err
 	}
 	defer filesystem.close()
-	return use(g.dataTree(filesystem.dir, m.omittedPaths...))
+	tree := g.dataTree(filesystem.dir, m.omittedPaths...)
+	tree.Dir = filesystem.pinned()
+	return use(tree)
 }
 
 // source returns the path from which the volume is read.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -90,8 +89,8 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 func (g *Gate) checkPool(pool dirpool.Pool) error {
 	err := g.cfg.Owner.Check(pool)
 	if errors.Is(err, dirpool.ErrHeld) {
-		return fmt.Errorf(`%w; or, if no other node uses it and its present content is what you want, run "holdfast disks takeover %s"`,
-			err, shellword.Quote(string(pool)))
+		return fmt.Errorf(`%w; or, if no other node uses it and its present content is what you want, run %q`,
+			err, shellword.Command("holdfast disks takeover", string(pool)))
 	}
 	return err
 }
@@ -135,7 +134,11 @@ func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 
 func (s *Session) locatePath(v *Volume) (place, error) {
 	path := s.confine(v.Path)
-	found := place{path: realPath(path)}
+	resolved, err := s.resolve(path)
+	if err != nil {
+		return place{}, err
+	}
+	found := place{path: resolved}
 	// A directory that was adopted has no record by which a copy of the node could be recognized.
 	if v.pv != nil && ondemand.Adopted(v.pv) {
 		if stale := s.tenancy().CheckOrigin(v.pv); stale != nil {
@@ -145,9 +148,12 @@ func (s *Session) locatePath(v *Volume) (place, error) {
 	if err := s.checkDisk(path); err != nil {
 		return found, err
 	}
-	_, err := os.Stat(found.path)
+	info, err := os.Stat(found.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return found, fmt.Errorf("%w: %s does not exist: mount its disk, or restore or import its data", errLost, path)
+	}
+	if err == nil && !info.IsDir() {
+		return found, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
 	}
 	return found, err
 }
@@ -156,10 +162,14 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 	if s.cfg.ConfineDir != "" {
 		return place{}, fmt.Errorf("%s is outside the root directory, to which disks.confine restricts this node", v.Path)
 	}
+	path, err := s.resolve(v.Path)
+	if err != nil {
+		return place{}, err
+	}
 	if err := checkIdentity(ctx, v); err != nil {
 		return place{}, err
 	}
-	path, err := filepath.EvalSymlinks(v.Path)
+	_, err = os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return place{}, fmt.Errorf("%s does not exist: attach or mount its disk", v.Path)
 	}
@@ -188,6 +198,6 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 
 // newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.
 func newDiskRemedy(v *Volume) string {
-	return fmt.Sprintf(`delete the claim and that PersistentVolume, run "holdfast disks wipe %s" if "holdfast disks" says that the new disk `+
-		`has data, and then run "holdfast restore --claim %s BACKUP"`, shellword.Quote(v.Path), v.Claim)
+	return fmt.Sprintf(`delete the claim and that PersistentVolume, run %q if "holdfast disks" says that the new disk `+
+		`has data, and then run %q`, shellword.Command("holdfast disks wipe", v.Path), shellword.Command("holdfast restore").Flag("--claim", v.Claim).Arg("BACKUP"))
 }

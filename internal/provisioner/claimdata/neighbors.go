@@ -174,6 +174,11 @@ func resolveIfLocal(path string) string {
 
 // resolveAmong is resolveIfLocal for a mount table that has been read.
 func resolveAmong(mounts []*mountinfo.Info, path string) string {
+	return followLinks(mounts, path, func(string) {})
+}
+
+// followLinks is resolveAmong, and calls visit with each symlink that it follows.
+func followLinks(mounts []*mountinfo.Info, path string, visit func(link string)) string {
 	if !filepath.IsAbs(path) {
 		return path
 	}
@@ -194,6 +199,7 @@ func resolveAmong(mounts []*mountinfo.Info, path string) string {
 		if links++; links > maxSymlinks {
 			return path
 		}
+		visit(next)
 		if filepath.IsAbs(target) {
 			resolved = "/"
 		}

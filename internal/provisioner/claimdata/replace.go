@@ -461,13 +461,8 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 	for dir := c.at.path; dir != existing; dir = filepath.Dir(dir) {
 		c.staged.created = append(c.staged.created, dir)
 	}
-	if len(c.staged.created) > 0 {
-		if err := os.MkdirAll(c.at.path, 0o755); err != nil {
-			return err
-		}
-	}
 
-	filesystem, err := openFilesystem(ctx, c.Volume, c.at.path, true)
+	filesystem, err := openPinned(ctx, c.Volume, c.at.path, true)
 	if err != nil {
 		return err
 	}
@@ -482,7 +477,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		}
 	}
 
-	if err := c.evict(filesystem.dir); err != nil {
+	if err := c.evict(filesystem.pinned()); err != nil {
 		return err
 	}
 	record := p.session.newStageRecord(filesystem)
@@ -490,7 +485,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 	if err := record.save(); err != nil {
 		return err
 	}
-	stage, err := treetar.NewStage(treeOf(filesystem.dir, c.enclaves), record.id)
+	stage, err := treetar.NewStage(treeOf(filesystem.pinned(), c.enclaves), record.id)
 	if err != nil {
 		return err
 	}
@@ -543,7 +538,7 @@ func (c *Change) discard() error {
 
 	// A pod must not find an empty directory in the place of a lost one.
 	for _, dir := range staged.created {
-		_ = os.Remove(dir) // it fails if the directory has been filled
+		removeIfEmpty(dir)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func detachedView(dir string) (*os.File, error) {
 
 // uploadDirectory uploads the files of a volume directly from path.
 func (s *Session) uploadDirectory(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
-	filesystem, err := openFilesystem(ctx, u.Volume, path, false)
+	filesystem, err := openPinned(ctx, u.Volume, path, false)
 	if err != nil {
 		return "", err
 	}
@@ -83,7 +83,7 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 	if filesystem.mount != nil {
 		u.Mount = filesystem.mount
 	} else {
-		u.Mount, err = detachedView(filesystem.dir)
+		u.Mount, err = detachedView(filesystem.pinned())
 		if err != nil {
 			return "", err
 		}

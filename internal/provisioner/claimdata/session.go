@@ -51,6 +51,8 @@ type SessionConfig struct {
 	Progress Progress
 	// Backups are the paths of backup files. Inside a volume, they are neither read nor replaced.
 	Backups []string
+	// Writable adds to [Objects.Writable], for the workloads that are not in the store.
+	Writable []string
 }
 
 // A Session is one command's access to the data of claims.
@@ -59,6 +61,9 @@ type Session struct {
 	agent    Agent
 	progress Progress
 	backups  []string
+
+	writable          []string // see SessionConfig
+	writableByObjects []string // see SetObjects
 
 	volumes  []*Volume       // the volumes of all claims; see SetObjects
 	activity *atomic.Uint64  // counts the files and chunks that were copied
@@ -81,6 +86,7 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		agent:    cfg.Agent,
 		progress: cfg.Progress,
 		backups:  cfg.Backups,
+		writable: cfg.Writable,
 		activity: &atomic.Uint64{},
 		output:   &fence{},
 		frozen:   map[string]bool{},
@@ -91,14 +97,21 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 // directory. A restore passes the objects of both the present store and the restored one.
 func (s *Session) SetObjects(objects ...Objects) {
 	s.volumes = nil
+	s.writableByObjects = nil
 	for _, o := range objects {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
+		s.writableByObjects = append(s.writableByObjects, o.writablePaths()...)
 	}
 }
 
 // AddHostDirectory makes a host directory count as a claim where directories overlap, until the next SetObjects.
-func (s *Session) AddHostDirectory(v *Volume) { s.volumes = append(s.volumes, v) }
+// It ignores a directory whose path a container has redirected, which would otherwise claim a part of another volume.
+func (s *Session) AddHostDirectory(v *Volume) {
+	if !s.isRedirected(s.confine(v.Path)) {
+		s.volumes = append(s.volumes, v)
+	}
+}
 
 // Close unmounts the image files that were mounted for a stopped node.
 func (s *Session) Close() error {

@@ -140,6 +140,8 @@ func (o Omission) String() string {
 type Objects struct {
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
+	// Writable has the paths of the hostPath volumes that pods can write.
+	Writable []string
 }
 
 // List returns the volumes of the bound claims, sorted by claim, and the data that they do not cover.

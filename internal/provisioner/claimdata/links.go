@@ -1,0 +1,188 @@
+package claimdata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// The path of a volume may lead through a directory that a container can write, such as another volume. A symlink
+// there would let the container choose what root reads or replaces. So resolve follows only the links outside those
+// directories, and openPinned follows none, in case a container has created a link since.
+
+// A LinkError is returned for a volume whose path has a symlink that a container can write.
+type LinkError struct {
+	Link string
+	// Writable is the directory above Link that a container can write.
+	Writable string
+}
+
+func (e *LinkError) Error() string {
+	return fmt.Sprintf("%s is a symlink, which is not followed because containers can write to %s: "+
+		"replace the link with a directory; or, if you have created the link, use the path of its target instead", e.Link, e.Writable)
+}
+
+// resolve is realPath for the path of a volume. The error is a *LinkError.
+func (s *Session) resolve(path string) (string, error) {
+	resolved, rest := "/", path
+	for links := 0; rest != ""; {
+		var name string
+		name, rest, _ = strings.Cut(rest, "/")
+		next := filepath.Join(resolved, name)
+		target, err := os.Readlink(next)
+		if errors.Is(err, unix.EINVAL) { // It is no symlink.
+			resolved = next
+			continue
+		}
+		if links++; err != nil || links > maxSymlinks {
+			return s.resolveParent(path)
+		}
+
+		if dir := s.writableAbove(next); dir != "" {
+			return "", &LinkError{Link: next, Writable: dir}
+		}
+		if filepath.IsAbs(target) {
+			resolved = "/"
+		}
+		rest = target + "/" + rest
+	}
+	return resolved, nil
+}
+
+// resolveParent is resolve for a path that does not exist.
+func (s *Session) resolveParent(path string) (string, error) {
+	parent := filepath.Dir(path)
+	if parent == path {
+		return path, nil
+	}
+	resolved, err := s.resolve(parent)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(resolved, filepath.Base(path)), nil
+}
+
+// isRedirected reports whether resolve would reject a path that is only compared with others. Like resolveIfLocal,
+// it touches no filesystem that may hang.
+func (s *Session) isRedirected(path string) (found bool) {
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	followLinks(mounts, path, func(link string) { found = found || s.writableAbove(link) != "" })
+	return found
+}
+
+// writableAbove returns a directory above a file that a container can write, or "". The file's parent has no symlinks.
+func (s *Session) writableAbove(file string) string {
+	var ancestors []fs.FileInfo
+	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
+		if info, err := os.Lstat(dir); err == nil {
+			ancestors = append(ancestors, info)
+		}
+	}
+
+	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	for _, writable := range s.writableDirs() {
+		dir := resolveAmong(mounts, writable)
+		if dir != "/" && within(filepath.Dir(file), dir) {
+			return dir
+		}
+		if mayHang(topMount(mounts, dir)) {
+			continue
+		}
+		// A bind mount shows the same directory at another path.
+		info, err := os.Stat(dir)
+		if err == nil && slices.ContainsFunc(ancestors, func(a fs.FileInfo) bool { return os.SameFile(a, info) }) {
+			return dir
+		}
+	}
+	return ""
+}
+
+// writableDirs returns the directories in which containers can create files. It omits those of the host's system,
+// such as "/" and "/etc", because a container that can write there controls the host anyway.
+func (s *Session) writableDirs() []string {
+	// These have the containers' own filesystems, and the volumes that end with their pods.
+	dirs := []string{filepath.Join(s.cfg.Owner.Root, "containerd"), "/var/lib/containerd", s.cfg.PodsDir}
+	dirs = slices.AppendSeq(dirs, maps.Values(s.cfg.OtherNodes))
+	for _, pool := range s.pools() {
+		dirs = append(dirs, string(pool))
+	}
+	for _, path := range slices.Concat(s.writable, s.writableByObjects) {
+		if hostvolume.IsData(&corev1.HostPathVolumeSource{Path: path}) {
+			dirs = append(dirs, s.confine(path))
+		}
+	}
+	return dirs
+}
+
+// writablePaths returns the paths of the host that pods can write. A PersistentVolume counts even without a claim,
+// because it keeps the links that the pods of its last claim have created.
+func (o Objects) writablePaths() []string {
+	paths := slices.Clone(o.Writable)
+	for _, pv := range o.Volumes {
+		if onHost(pv) {
+			paths = append(paths, localpv.Path(pv))
+		}
+	}
+	return paths
+}
+
+// openPinned is openFilesystem for a caller that reads or writes the files, which it reaches through
+// [filesystem.pinned]. If create is set, it creates a missing directory, or formats a blank device.
+func openPinned(ctx context.Context, v *Volume, path string, create bool) (filesystem, error) {
+	if v.Kind != Path {
+		return openFilesystem(ctx, v, path, create)
+	}
+	top, err := openDirectory(path, create)
+	if err != nil {
+		return filesystem{}, err
+	}
+	return filesystem{dir: path, top: top}, nil
+}
+
+// openDirectory opens an absolute path without following any symlink. If create is set, it creates the missing
+// directories.
+func openDirectory(path string, create bool) (*os.File, error) {
+	const flags = unix.O_PATH | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	dir, err := os.OpenFile("/", flags, 0)
+	if err != nil {
+		return nil, err
+	}
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		parent := int(dir.Fd())
+		fd, err := unix.Openat(parent, name, flags, 0)
+		if create && errors.Is(err, unix.ENOENT) {
+			if err = unix.Mkdirat(parent, name, 0o755); err == nil || errors.Is(err, unix.EEXIST) {
+				fd, err = unix.Openat(parent, name, flags, 0)
+			}
+		}
+
+		opened := filepath.Join(dir.Name(), name)
+		dir.Close()
+		if err != nil {
+			return nil, &os.PathError{Op: "open", Path: opened, Err: err}
+		}
+		dir = os.NewFile(uintptr(fd), opened)
+	}
+	return dir, nil
+}
+
+// removeIfEmpty removes an empty directory without following any symlink, and leaves anything else in place.
+func removeIfEmpty(path string) {
+	if parent, err := openDirectory(filepath.Dir(path), false); err == nil {
+		_ = unix.Unlinkat(int(parent.Fd()), filepath.Base(path), unix.AT_REMOVEDIR) // It fails if there are files.
+		parent.Close()
+	}
+}
