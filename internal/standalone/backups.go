@@ -10,11 +10,16 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -42,10 +47,10 @@ func newBackupScheduler(env *environment) (*offsite.Scheduler, error) {
 }
 
 // backupProblems returns the problems of the scheduled backups, or the warning that there are none.
-func (n *node) backupProblems(in rules.Input) []health.Problem {
+func (n *node) backupProblems(ctx context.Context, in rules.Input) []health.Problem {
 	switch {
 	case n.backups != nil:
-		return n.backups.Problems(in.Claims, n.backupRequests(in))
+		return n.scheduledBackupProblems(ctx, in)
 	case ptr.Deref(n.cfg.Backups.WarnIfNone, true):
 		return offsite.Unprotected(in.Claims, in.Volumes, func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
 	default:
@@ -53,21 +58,48 @@ func (n *node) backupProblems(in rules.Input) []health.Problem {
 	}
 }
 
-// backupRequests returns what the node's settings, pods, workloads and applications now say about paths of the host.
-func (n *node) backupRequests(in rules.Input) offsite.Requests {
-	r := offsite.Requests{HostPaths: n.cfg.Backups.HostPaths}
-	for _, pod := range slices.Concat(in.Pods, n.kubelet.Pods()) {
-		r.Volumes = append(r.Volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
+// scheduledBackupProblems returns the problems of the last backup, and the annotations that the next will ignore.
+func (n *node) scheduledBackupProblems(ctx context.Context, in rules.Input) []health.Problem {
+	hostPaths := n.cfg.Backups.HostPaths
+	usage, err := n.hostUsage(ctx, in)
+	problems := n.backups.Problems(in.Claims, offsite.Requests{Volumes: usage.Volumes, HostPaths: hostPaths})
+	if err != nil {
+		return append(problems, incompleteStatus(n.cfg.NodeName, "cannot check the backups of host directories: "+err.Error(),
+			"check the host's load and disk; the node's log may say more"))
+	}
+	return append(problems, usage.Warnings(hostPaths)...)
+}
+
+// hostUsage returns what the node's pods, workloads and applications now say about paths of the host.
+func (n *node) hostUsage(ctx context.Context, in rules.Input) (usage coverage.HostUsage, _ error) {
+	resource := corev1.SchemeGroupVersion.WithResource("namespaces")
+	namespaces, err := cachedlist.List[*corev1.Namespace](ctx, n.api.Cached, resource, n.api.admin.CoreV1().Namespaces().List)
+	if err != nil {
+		return usage, fmt.Errorf("list the namespaces: %w", err)
+	}
+	policy, err := podsecurity.New(n.cfg.Security.PodSecurity, namespaces)
+	if err != nil {
+		return usage, err
+	}
+
+	own := n.kubelet.Pods()
+	for _, pod := range slices.Concat(in.Pods, own) {
+		usage.Add(policy, health.Pod(pod.Namespace, pod.Name), &corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
+	}
+	for _, pod := range own {
+		if staticpod.IsStatic(pod) { // The kubelet sets the source of its own pods, so no user can imitate it.
+			usage.Volumes = append(usage.Volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
+		}
 	}
 	for _, w := range in.Workloads() {
 		if w.Template != nil {
-			r.Volumes = append(r.Volumes, hostvolume.Of(w.Template.Annotations, w.Template.Spec)...)
+			usage.Add(policy, w.Object, w.Template)
 		}
 	}
-	for _, app := range in.Applications { // The workloads of a stopped application are not in the API.
-		r.Volumes = append(r.Volumes, app.HostVolumes...)
+	for _, app := range in.Applications { // The owner's manifests count in every namespace, and while they are stopped.
+		usage.Volumes = append(usage.Volumes, app.HostVolumes...)
 	}
-	return r
+	return usage, nil
 }
 
 // loadRestoredImages loads the images that a restore has left, and removes their archive.

@@ -110,7 +110,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 			in.DeclaredJobs = declaredJobs(r.Sources)
 			in.Disks = n.storage.provisioner.Entries()
 			in.Volumes, growth = n.storageMetrics(ctx, len(in.Claims) > 0)
-			in.Reported = append(in.Reported, n.backupProblems(in)...)
+			in.Reported = append(in.Reported, n.backupProblems(ctx, in)...)
 		}
 	}
 	in.Downloads = r.Downloads

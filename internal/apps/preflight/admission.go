@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -18,11 +17,11 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
-	podsecurity "k8s.io/pod-security-admission/api"
-	"k8s.io/pod-security-admission/policy"
+	podsecurityapi "k8s.io/pod-security-admission/api"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 )
 
 // admit returns why the API would reject the pods of a replacement, or else sets next.pod. A dry run sees none of the
@@ -147,27 +146,17 @@ func (r *run) podSecurityLabels(namespace string, isMissing bool) (labels map[st
 		before = old.Meta().GetLabels()
 	}
 	differs := func(name string) bool { return labels[name] != before[name] }
-	return labels, isMissing || differs(podsecurity.EnforceLevelLabel) || differs(podsecurity.EnforceVersionLabel)
+	return labels, isMissing || differs(podsecurityapi.EnforceLevelLabel) || differs(podsecurityapi.EnforceVersionLabel)
 }
 
 // violation returns why Pod Security would reject a pod in a namespace with the given labels, or "".
 func (c *Checker) violation(pod *v1.Pod, labels map[string]string) (string, error) {
-	nodeLevel := c.Settings.Security.PodSecurity
-	if nodeLevel != "" && pod.Namespace == metav1.NamespaceSystem {
-		return "", nil
-	}
-	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	namespace := &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: pod.Namespace, Labels: labels}}
+	policy, err := podsecurity.New(c.Settings.Security.PodSecurity, []*v1.Namespace{namespace})
 	if err != nil {
-		return "", fmt.Errorf("load the Pod Security checks: %w", err)
+		return "", err
 	}
-
-	level := podsecurity.LevelVersion{Level: cmp.Or(podsecurity.Level(nodeLevel), podsecurity.LevelPrivileged), Version: podsecurity.LatestVersion()}
-	levels, _ := podsecurity.PolicyToEvaluate(labels, podsecurity.Policy{Enforce: level}) // the namespace's dry run reports invalid labels
-	result := policy.AggregateCheckResults(evaluator.EvaluatePod(levels.Enforce, &pod.ObjectMeta, &pod.Spec))
-	if result.Allowed {
-		return "", nil
-	}
-	return fmt.Sprintf("violates PodSecurity %q: %s", levels.Enforce.String(), result.ForbiddenDetail()), nil
+	return policy.Violation(pod.Namespace, &v1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec}), nil
 }
 
 var exceededQuota = regexp.MustCompile(`exceeded quota: ([^,]+),`)

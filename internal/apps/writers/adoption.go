@@ -2,11 +2,15 @@ package writers
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -50,31 +54,48 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The namespaces are read after the workloads, so that each workload's namespace is known.
+	namespaces, err := cachedlist.List[*v1.Namespace](ctx, nil, v1.SchemeGroupVersion.WithResource("namespaces"), a.cfg.Client.CoreV1().Namespaces().List)
+	if err != nil {
+		return fmt.Errorf("list the namespaces: %w", err)
+	}
+	policy, err := podsecurity.New(a.cfg.PodSecurity, namespaces)
+	if err != nil {
+		return err
+	}
 
 	p := prediction{dirs: dirs, claims: live.Claims}
-	subjects := sets.New[workload.Key]() // the workloads that the rule would apply to
+	subjects := sets.New[workload.Key]() // the owner's workloads, to which the rule would apply
 	for _, autoscaler := range live.Autoscalers {
 		p.add(autoscaler)
 	}
-	for _, pod := range live.Pods {
-		isMirror := metav1.GetControllerOf(pod) != nil && workload.Of(pod).Kind == kindPod
-		if isMirror {
-			p.add(pod)
-			subjects.Insert(podSetOf(pod).key)
-		}
+	for _, pod := range r.staticPods() {
+		p.add(pod)
+		subjects.Insert(podSetOf(pod).key)
 	}
 	for _, key := range r.preload(live) {
 		w, err := r.workload(ctx, key)
 		if err != nil {
 			return err
 		}
-		if w.managed {
+		isSupplied, err := r.isSupplied(ctx, w)
+		if err != nil {
+			return err
+		}
+		if isSupplied {
 			subjects.Insert(key)
 		}
-		if !w.allowsCopies() {
-			// Both versions count: the workload may be stopped, or scaled with kubectl.
+		if w.allowsCopies() {
+			continue
+		}
+
+		// Both versions count: the workload may be stopped, or scaled with kubectl.
+		p.addWorkload(w.declared, w.release)
+		if template, _ := workload.Template(w.live); template == nil || policy.Admits(key.Namespace, template) {
 			p.addWorkload(w.live, w.release)
-			p.addWorkload(w.declared, w.release)
+		} else {
+			// Any user of the namespace may have written the template. Only the pods that exist were admitted.
+			p.addPodSet(existingPods(key, live.Pods), w.release)
 		}
 	}
 
@@ -87,4 +108,35 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 	}
 	a.store.setAdoption(result)
 	return nil
+}
+
+// staticPods returns the owner's static pods. Their mirror pods prove nothing, because a user can imitate those.
+func (r reader) staticPods() []*v1.Pod {
+	pods := slices.Clone(r.declared.StaticPods)
+	if r.cfg.URLDocuments == nil {
+		return pods
+	}
+	for _, d := range r.cfg.URLDocuments() {
+		if pod, ok := d.Object.(*v1.Pod); ok {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// isSupplied reports whether a workload is in the owner's files, or in the record of one of the owner's releases.
+// Unlike [workloadFacts.managed], it trusts no label or annotation.
+func (r reader) isSupplied(ctx context.Context, w workloadFacts) (bool, error) {
+	if w.declared != nil || !r.hasRecords(w) {
+		return w.declared != nil, nil
+	}
+	key, _ := keyOf(w.key)
+	return r.cfg.Releases.HasBoth(ctx, w.release, key, key)
+}
+
+// existingPods returns those of the pods that belong to a workload, and have not ended.
+func existingPods(key workload.Key, pods []*v1.Pod) podSet {
+	pods = slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return workload.Of(pod) != key || workloads.HasEnded(pod) })
+	spec := func(replica int32) *v1.PodSpec { return &pods[int(replica)%len(pods)].Spec }
+	return podSet{key: key, replicas: int32(len(pods)), spec: spec, hasOwnClaims: true}
 }

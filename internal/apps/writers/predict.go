@@ -122,7 +122,13 @@ func (p *prediction) add(obj runtime.Object) {
 
 // addWorkload records an object if it is a workload to which the rule applies. obj may be nil.
 func (p *prediction) addWorkload(obj runtime.Object, release types.NamespacedName) {
-	if s := podSetOf(obj); s.replicas > 0 && !DeclaresSharing(obj) {
+	if !DeclaresSharing(obj) {
+		p.addPodSet(podSetOf(obj), release)
+	}
+}
+
+func (p *prediction) addPodSet(s podSet, release types.NamespacedName) {
+	if s.replicas > 0 {
 		p.workloads = append(p.workloads, predictedWorkload{podSet: s, release: release, allPrograms: s.programs()})
 	}
 }

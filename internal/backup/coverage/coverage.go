@@ -136,8 +136,7 @@ func (n Node) directories() (targets []Target) {
 // merge combines the requests for one directory, so that no pod's choice reduces the backup of another pod. The
 // strictest mode applies, and a path is excluded only if every request for a backup excludes it.
 func merge(requests []hostvolume.Volume) Target {
-	// An invalid mode comes before all others, so that it is reported.
-	strictest := slices.MinFunc(requests, func(a, b hostvolume.Volume) int { return slices.Index(modes, a.Mode) - slices.Index(modes, b.Mode) })
+	strictest := slices.MinFunc(requests, func(a, b hostvolume.Volume) int { return cmp.Compare(rank(a.Mode), rank(b.Mode)) })
 	excluded := sets.New(strictest.ExcludedPaths()...)
 	for _, r := range requests {
 		if r.Mode != wellknown.BackupExclude {
@@ -150,6 +149,18 @@ func merge(requests []hostvolume.Volume) Target {
 		Mode:       strictest.Mode,
 		Excluded:   sets.List(excluded),
 	}
+}
+
+// rank orders modes by precedence. An invalid mode fails the backup of its directory, so it yields to each mode that
+// reads the directory. It precedes an exclusion, so that the failure is reported.
+func rank(mode string) int {
+	if mode == wellknown.BackupExclude {
+		return len(modes) + 1
+	}
+	if i := slices.Index(modes, mode); i >= 0 {
+		return i
+	}
+	return len(modes)
 }
 
 // Gaps returns the hostPath volumes that a backup of the targets neither reads nor excludes.

@@ -27,7 +27,9 @@ func TestModeOfHostDirectory(t *testing.T) {
 		{[]string{"exclude"}, []string{"/srv"}, "live"},
 		{[]string{"exclude", ""}, nil, "exclude"},
 		{[]string{"live", "consistent", "exclude"}, []string{"/srv"}, "consistent"},
-		{[]string{"tyop", "frozen"}, nil, "tyop"},
+		{[]string{"tyop", "frozen"}, nil, "frozen"},
+		{[]string{"tyop"}, []string{"/srv"}, "live"},
+		{[]string{"exclude", "tyop"}, nil, "tyop"},
 	} {
 		var paths []hostvolume.Volume
 		for _, mode := range test.annotations {

@@ -47,6 +47,11 @@ func (g Gap) Omission(isScheduled bool) claimdata.Omission {
 	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, if the pod has the annotation " + g.Annotation}
 }
 
+// Omission describes an ignored volume, for the index of a scheduled backup.
+func (v IgnoredVolume) Omission() claimdata.Omission {
+	return claimdata.Omission{Path: v.Path, Reason: v.cause()}
+}
+
 // Uncovered returns the paths inside a volume of a backup that a restore must leave unchanged. For a backup of a
 // release before 0.6.0, it derives them from the omissions in the index.
 func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) (paths []string) {

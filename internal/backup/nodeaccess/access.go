@@ -66,7 +66,7 @@ func With(in *instance.Instance, use func(Access) error) (err error) {
 // WithClaims runs use with access to the data of the node's claims. backups are the backup files that the
 // command reads or writes, and the other backups beside them.
 func (a Access) WithClaims(ctx context.Context, progress claimdata.Progress, backups []string, use func(*claimdata.Session) error) error {
-	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups}
+	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups, Writable: a.writable(ctx)}
 	switch {
 	case !a.Running:
 		if err := freeze.CheckNoPods(ctx, a.Node); err != nil {
@@ -164,7 +164,7 @@ func (a Access) Contents(ctx context.Context) (store storefile.Contents, _ error
 		dir = a.Node.Run() // The run directory is in memory, so data can be exported from a full disk.
 	}
 	err := a.WithStoreCopy(ctx, dir, tempfile.Reserve{}, func(path string) (err error) {
-		store, err = nodestate.ReadStore(path)
+		store, err = nodestate.ReadStore(path, a.Settings.Security.PodSecurity)
 		return err
 	})
 	return store, err

@@ -1,17 +1,23 @@
 package nodeaccess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -20,59 +26,135 @@ const (
 	hostPathsVersion = 1
 )
 
-// A hostPathsRecord has the annotated hostPath volumes as of the last run. It stands in for the agent, which
-// alone knows the workloads of a stopped application. The record is in every backup.
+// A hostPathsRecord has the annotated hostPath volumes as of the last run on the running node. It stands in for
+// the agent, which alone knows the owner's manifests. The record is in every backup.
 type hostPathsRecord struct {
 	Version int                 `json:"version"`
 	Volumes []hostvolume.Volume `json:"volumes"`
+	// Checked indicates that Volumes has only what [coverage.HostUsage] has accepted.
+	Checked bool `json:"checked,omitempty"`
+	// Writable has the paths that pods can write.
+	Writable []string `json:"writable,omitempty"`
 }
 
-func (a Access) loadHostPaths() ([]hostvolume.Volume, error) {
-	record, err := statefile.Load[hostPathsRecord](a.Node.Path(hostPathsFile), hostPathsVersion)
+func loadHostPaths(root string) (hostPathsRecord, error) {
+	record, err := statefile.Load[hostPathsRecord](filepath.Join(root, hostPathsFile), hostPathsVersion)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: remove the file, and back up while the node runs", err)
+		return hostPathsRecord{}, fmt.Errorf("%w: remove the file, and back up while the node runs", err)
 	}
-	return record.Volumes, nil
+	return record, nil
 }
 
-// SaveHostPaths records the annotated volumes, if they have changed.
-func (a Access) SaveHostPaths(volumes []hostvolume.Volume) error {
-	volumes = slices.DeleteFunc(slices.Clone(volumes), func(p hostvolume.Volume) bool { return p.Mode == "" })
-	if recorded, err := a.loadHostPaths(); errors.Is(err, statefile.ErrNewer) || (err == nil && slices.Equal(recorded, volumes)) {
+// SaveHostPaths records a result of HostUsage, if it has changed. A stopped node has nothing to add to the record.
+func (a Access) SaveHostPaths(usage coverage.HostUsage) error {
+	if !a.Running {
+		return nil
+	}
+	record := hostPathsRecord{Version: hostPathsVersion, Volumes: annotated(usage.Volumes), Checked: true, Writable: usage.Writable}
+	present, err := loadHostPaths(a.Node.Root)
+	if errors.Is(err, statefile.ErrNewer) {
 		return err
 	}
-	return statefile.Save(a.Node.Path(hostPathsFile), hostPathsRecord{Version: hostPathsVersion, Volumes: volumes})
-}
-
-// AllHostPaths returns the hostPath volumes of the store, and those of the workloads that the store lacks.
-func (a Access) AllHostPaths(ctx context.Context, inStore []hostvolume.Volume) ([]hostvolume.Volume, error) {
-	apps, err := ListApplications(ctx, a.Node)
-	all, complete := withApplications(inStore, apps)
-	if err != nil || !complete {
-		recorded, err := a.loadHostPaths()
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, recorded...)
+	if present.Checked && slices.Equal(present.Volumes, record.Volumes) && slices.Equal(present.Writable, record.Writable) {
+		return nil
 	}
-	slices.SortFunc(all, func(a, b hostvolume.Volume) int {
-		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Excluded, b.Excluded))
-	})
-	return slices.Compact(all), nil
+	return statefile.Save(a.Node.Path(hostPathsFile), record)
 }
 
-// withApplications adds the volumes of stopped applications, and the annotated volumes of workloads that are
-// about to start or have ended. complete is false if the chart of a stopped application may not be loaded yet.
-func withApplications(inStore []hostvolume.Volume, apps []control.Application) (all []hostvolume.Volume, complete bool) {
-	all = slices.Clone(inStore)
+func annotated(volumes []hostvolume.Volume) []hostvolume.Volume {
+	return slices.DeleteFunc(slices.Clone(volumes), func(v hostvolume.Volume) bool { return v.Mode == "" })
+}
+
+// RecordedWritable returns the paths that pods could write at the last scheduled backup of the node in a root
+// directory. It ignores a damaged record, which must not prevent a restore.
+func RecordedWritable(root string) []string {
+	record, _ := loadHostPaths(root)
+	return record.Writable
+}
+
+// writable returns the paths that the node's applications can write, even if they are stopped.
+func (a Access) writable(ctx context.Context) (paths []string) {
+	apps, err := ListApplications(ctx, a.Node)
+	if err != nil || !areComplete(apps) {
+		paths = RecordedWritable(a.Node.Root)
+	}
 	for _, app := range apps {
+		paths = append(paths, app.HostPaths...)
+	}
+	return paths
+}
+
+// HostUsage adds what the owner has supplied to what the store says about the host. The owner's manifests count
+// in every namespace, and are read from the node's own records, which no user of the API can write.
+func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (coverage.HostUsage, error) {
+	apps, errAgent := ListApplications(ctx, a.Node)
+	usage := withApplications(inStore, apps)
+	if errAgent != nil || !areComplete(apps) {
+		record, err := loadHostPaths(a.Node.Root)
+		if err != nil {
+			return coverage.HostUsage{}, err
+		}
+		usage.Writable = append(usage.Writable, record.Writable...)
+		if record.Checked {
+			usage.Volumes = append(usage.Volumes, record.Volumes...)
+		} else {
+			addUnchecked(&usage, record)
+		}
+	}
+
+	ofURL, err := a.volumesOfManifestURL()
+	if err != nil {
+		return coverage.HostUsage{}, err
+	}
+	usage.Volumes = slices.Compact(slices.SortedFunc(slices.Values(append(usage.Volumes, ofURL...)), hostvolume.Compare))
+	usage.Writable = sets.List(sets.New(usage.Writable...))
+	return usage, nil
+}
+
+// volumesOfManifestURL returns the annotated volumes of the static pods from the manifest URL, which belong to no
+// application.
+func (a Access) volumesOfManifestURL() (volumes []hostvolume.Volume, _ error) {
+	if !a.Settings.ManifestURL.IsSet() {
+		return nil, nil
+	}
+	saved, err := manifesturl.Saved(a.Node.ManifestURLState(), manifest.New())
+	if err != nil {
+		return nil, fmt.Errorf("read the pods of the manifest URL: %w", err)
+	}
+	for _, d := range saved.Documents {
+		if pod, ok := d.Object.(*corev1.Pod); ok {
+			volumes = append(volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
+		}
+	}
+	return annotated(volumes), nil
+}
+
+// withApplications adds the annotated volumes of applications, and all volumes of stopped applications. The result
+// shares no memory with inStore.
+func withApplications(inStore coverage.HostUsage, apps []control.Application) coverage.HostUsage {
+	usage := inStore
+	usage.Volumes = slices.Clone(inStore.Volumes)
+	usage.Writable = slices.Clone(inStore.Writable)
+	usage.Ignored = slices.Clone(inStore.Ignored)
+	for _, app := range apps {
+		usage.Writable = append(usage.Writable, app.HostPaths...)
+		usage.Volumes = append(usage.Volumes, annotated(app.StaticHostVolumes)...)
 		for _, v := range app.HostVolumes {
-			if hasStopped(app) || (v.Mode != "" && !hasPath(inStore, v.Path)) {
-				all = append(all, v)
+			// During a pause, the owner may have edited the workload in the API. On a node with a restricted
+			// namespace, so may a user.
+			mayBeEdited := app.State == appstatus.Paused && !inStore.IsRestricted && hasPath(inStore.Volumes, v.Path)
+			if hasStopped(app) || (v.Mode != "" && !mayBeEdited) {
+				usage.Volumes = append(usage.Volumes, v)
 			}
 		}
 	}
-	return all, !slices.ContainsFunc(apps, func(app control.Application) bool { return hasStopped(app) && len(app.Workloads) == 0 })
+	return usage
+}
+
+// areComplete reports whether the applications have all their volumes. The chart of a stopped application may not
+// be loaded yet.
+func areComplete(apps []control.Application) bool {
+	return !slices.ContainsFunc(apps, func(app control.Application) bool { return hasStopped(app) && len(app.Workloads) == 0 })
 }
 
 func hasStopped(app control.Application) bool { return app.Stopped || len(app.StoppedWorkloads) > 0 }

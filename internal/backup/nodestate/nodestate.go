@@ -31,8 +31,8 @@ import (
 type State struct {
 	Index   archive.Index
 	Objects claimdata.Objects
-	// HostPaths are the paths of the host that pods write to without a claim.
-	HostPaths []hostvolume.Volume
+	// Host has the paths of the host that pods use without a claim.
+	Host coverage.HostUsage
 	// VolumesOfPods has the volumes of each pod that has several.
 	VolumesOfPods [][]string
 
@@ -64,7 +64,7 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 	if err != nil {
 		return nil, err
 	}
-	contents, err := ReadStore(store)
+	contents, err := ReadStore(store, config.Security.PodSecurity)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &State{
 		Objects:       ObjectsOf(contents),
-		HostPaths:     contents.HostPaths,
+		Host:          contents.Host,
 		VolumesOfPods: contents.VolumesOfPods,
 		store:         store,
 		storeDigest:   contents.Digest,
@@ -117,12 +117,13 @@ func (s *State) Omit(path, reason string) {
 }
 
 // OmitHostPaths names the pods' own hostPath volumes as omitted from a file that has all data of those volumes.
-func (s *State) OmitHostPaths(volumes []*claimdata.Volume) {
+func (s *State) OmitHostPaths(included []*claimdata.Volume) {
 	var targets []coverage.Target
-	for _, v := range volumes {
+	for _, v := range included {
 		targets = append(targets, coverage.Target{Volume: v})
 	}
-	node := coverage.Node{HostVolumes: s.HostPaths, RootDir: s.Index.RootDir, Host: claimdata.Host{}}
+	volumes := slices.SortedFunc(slices.Values(s.Host.Volumes), hostvolume.Compare)
+	node := coverage.Node{HostVolumes: volumes, RootDir: s.Index.RootDir, Host: claimdata.Host{}}
 	for _, gap := range node.Gaps(targets) {
 		s.Index.Omitted = append(s.Index.Omitted, gap.Omission(false))
 	}

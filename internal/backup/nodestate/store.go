@@ -6,15 +6,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-// ReadStore checks and summarizes a copy of the store.
-func ReadStore(path string) (storefile.Contents, error) {
+// ReadStore checks and summarizes a copy of the store. podSecurity is the node's setting security.podSecurity.
+func ReadStore(path, podSecurity string) (storefile.Contents, error) {
 	if err := etcdstore.CheckSnapshot(path); err != nil {
 		return storefile.Contents{}, err
 	}
-	return storefile.Read(path)
+	return storefile.Read(path, podSecurity)
 }
 
-// ObjectsOf returns the claims and PersistentVolumes of a store.
+// ObjectsOf returns what a store says about volumes.
 func ObjectsOf(store storefile.Contents) claimdata.Objects {
-	return claimdata.Objects{Claims: store.Claims, Volumes: store.Volumes}
+	return claimdata.Objects{Claims: store.Claims, Volumes: store.Volumes, Writable: store.Host.Writable}
 }

@@ -385,9 +385,9 @@ func (f filling) presentCoverage(ctx context.Context, a nodeaccess.Access, objec
 	if _, isScheduled := f.source.(*remoteSource); !isScheduled {
 		return coverage.Coverage{}
 	}
-	hostVolumes, err := a.AllHostPaths(ctx, nil)
+	usage, err := a.HostUsage(ctx, coverage.HostUsage{})
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: cannot read the present exclusions of host directories; using those of the backup: %v", err))
 	}
-	return a.CoverageOf(objects, hostVolumes)
+	return a.CoverageOf(objects, usage.Volumes)
 }

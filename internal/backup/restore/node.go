@@ -25,6 +25,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
@@ -177,7 +178,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	store, err := nodestate.ReadStore(r.stage.Path(archive.StoreName))
+	store, err := nodestate.ReadStore(r.stage.Path(archive.StoreName), r.config.Security.PodSecurity)
 	if err != nil {
 		return err
 	}
@@ -187,6 +188,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	r.done.Inherited = gate.Inherited()
 
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
+	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
 	if r.running {
 		cfg.Agent = freeze.Client{Instance: r.in}
 	}
@@ -295,7 +297,7 @@ func (r *restoration) presentObjects() claimdata.Objects {
 	if r.running || !exists(database) {
 		return claimdata.Objects{}
 	}
-	store, _ := nodestate.ReadStore(database) // a damaged store is the usual reason for a restore
+	store, _ := nodestate.ReadStore(database, r.config.Security.PodSecurity) // a damaged store is the usual reason for a restore
 	return nodestate.ObjectsOf(store)
 }
 

@@ -169,7 +169,7 @@ func TestRestoreRetainsReclaimPolicy(t *testing.T) {
 	testkit.Must(t, os.WriteFile(database, present.Bytes(), 0o600))
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
-	store, err := nodestate.ReadStore(database)
+	store, err := nodestate.ReadStore(database, "")
 	testkit.Must(t, err)
 	if len(store.Volumes) != 1 || store.Volumes[0].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
 		t.Errorf("got %v", store.Volumes)

@@ -1,44 +1,69 @@
 package storefile
 
 import (
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// volumesOf returns the claims and the writable hostPath volumes of an encoded pod or workload.
-func volumesOf(value []byte) (claims []string, paths []hostvolume.Volume) {
-	object, err := runtime.Decode(scheme.Codecs.UniversalDeserializer(), value)
-	if err != nil {
-		return nil, nil // an object that the API cannot read runs no pod
-	}
-	namespace, pod := templateOf(object)
-	for _, claim := range workload.PersistentClaims(&pod.Spec) {
-		claims = append(claims, namespace+"/"+claim)
-	}
-	return claims, hostvolume.Of(pod.Annotations, pod.Spec)
+// A template describes the pods of a workload, or a single pod.
+type template struct {
+	object health.Object
+	*corev1.PodTemplateSpec
 }
 
-// templateOf returns the pods of an object, unless they have ended for good.
-func templateOf(object runtime.Object) (namespace string, _ corev1.PodTemplateSpec) {
-	switch o := object.(type) {
-	case *corev1.Pod:
-		if o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed {
-			return o.Namespace, corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}
-		}
-	case *appsv1.Deployment:
-		return o.Namespace, o.Spec.Template
-	case *appsv1.StatefulSet:
-		return o.Namespace, o.Spec.Template
-	case *appsv1.DaemonSet:
-		return o.Namespace, o.Spec.Template
-	case *batchv1.CronJob:
-		return o.Namespace, o.Spec.JobTemplate.Spec.Template
+// addTemplate adds an encoded pod or workload, if it has volumes that concern backups.
+func (s *summary) addTemplate(value []byte) {
+	object, kind, err := scheme.Codecs.UniversalDeserializer().Decode(value, nil, nil)
+	meta, hasMeta := object.(metav1.Object)
+	if err != nil || !hasMeta {
+		return // an object that the API cannot read runs no pod
 	}
-	return "", corev1.PodTemplateSpec{}
+	if pod, ok := object.(*corev1.Pod); ok && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) {
+		// The pod needs no backup, but the links that it has created remain.
+		s.Host.Writable = append(s.Host.Writable, hostvolume.Writable(pod.Spec)...)
+		return
+	}
+
+	pods := templateOf(object)
+	if pods == nil {
+		return
+	}
+	if len(hostvolume.Of(pods.Annotations, pods.Spec)) > 0 || len(workload.PersistentClaims(&pods.Spec)) > 1 {
+		s.templates = append(s.templates, template{health.Object{Kind: kind.Kind, Namespace: meta.GetNamespace(), Name: meta.GetName()}, pods})
+	}
+}
+
+func templateOf(object runtime.Object) *corev1.PodTemplateSpec {
+	if pod, ok := object.(*corev1.Pod); ok {
+		return &corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec}
+	}
+	pods, _ := workload.Template(object)
+	return pods
+}
+
+// addVolumes adds the volumes of all templates, once all namespaces have been read.
+func (s *summary) addVolumes(podSecurity string) error {
+	policy, err := podsecurity.New(podSecurity, s.namespaces)
+	if err != nil {
+		return err
+	}
+	s.Host.IsRestricted = policy.IsRestrictive()
+
+	for _, t := range s.templates {
+		names := s.Host.Add(policy, t.object, t.PodTemplateSpec)
+		for _, claim := range workload.PersistentClaims(&t.Spec) {
+			names = append(names, t.object.Namespace+"/"+claim)
+		}
+		if t.object.Kind == "Pod" && len(names) > 1 {
+			s.VolumesOfPods = append(s.VolumesOfPods, names)
+		}
+	}
+	return nil
 }

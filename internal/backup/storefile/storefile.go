@@ -24,7 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/scheme"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
@@ -48,15 +48,15 @@ type Contents struct {
 
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
-	// HostPaths are the writable hostPath volumes in the specs of pods and workloads, sorted.
-	HostPaths []hostvolume.Volume
+	// Host has the hostPath volumes of the pods and workloads.
+	Host coverage.HostUsage
 	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.
 	// A backup reads the volumes of one pod at the same instant.
 	VolumesOfPods [][]string
 }
 
-// Read summarizes the database at path.
-func Read(path string) (Contents, error) {
+// Read summarizes the database at path. podSecurity is the node's setting security.podSecurity.
+func Read(path, podSecurity string) (Contents, error) {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return Contents{}, fmt.Errorf("open the copy of the store: %w", err)
@@ -70,8 +70,9 @@ func Read(path string) (Contents, error) {
 	}
 	s.Digest = hex.EncodeToString(s.digest[:])
 	slices.Sort(s.EncryptionKeys)
-	slices.SortFunc(s.HostPaths, func(a, b hostvolume.Volume) int { return strings.Compare(a.Path, b.Path) })
-	s.HostPaths = slices.Compact(s.HostPaths)
+	if err := s.addVolumes(podSecurity); err != nil {
+		return Contents{}, err
+	}
 	return s.Contents, nil
 }
 
@@ -116,6 +117,9 @@ func splitKey(key []byte) (resource, name string) {
 type summary struct {
 	Contents
 	digest [sha256.Size]byte // the XOR of the objects' hashes, so that their order is irrelevant
+
+	namespaces []*corev1.Namespace
+	templates  []template
 }
 
 func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
@@ -138,7 +142,7 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	case "minions": // Kubernetes stores Nodes under this name.
 		content, err = nodeSettings(kv.Value)
 	case "pods", "deployments", "statefulsets", "daemonsets", "cronjobs":
-		s.addVolumes(resource, kv.Value)
+		s.addTemplate(kv.Value)
 	case "persistentvolumeclaims":
 		claim := new(corev1.PersistentVolumeClaim)
 		err = decode(kv.Value, claim)
@@ -148,9 +152,10 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 		err = decode(kv.Value, volume)
 		s.Volumes = append(s.Volumes, volume)
 	case "namespaces":
+		namespace := new(corev1.Namespace)
+		err = decode(kv.Value, namespace)
+		s.namespaces = append(s.namespaces, namespace)
 		if name == "kube-system" {
-			var namespace corev1.Namespace
-			err = decode(kv.Value, &namespace)
 			s.UID = namespace.UID
 		}
 	}
@@ -158,18 +163,6 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 	hash := sha256.Sum256(slices.Concat(kv.Key, []byte{0}, content))
 	subtle.XORBytes(s.digest[:], s.digest[:], hash[:])
 	return err
-}
-
-// addVolumes adds the volumes of a pod or a workload.
-func (s *summary) addVolumes(resource string, value []byte) {
-	names, paths := volumesOf(value)
-	s.HostPaths = append(s.HostPaths, paths...)
-	for _, p := range paths {
-		names = append(names, p.Path)
-	}
-	if resource == "pods" && len(names) > 1 {
-		s.VolumesOfPods = append(s.VolumesOfPods, names)
-	}
 }
 
 // isUserObject reports whether an object counts towards Contents.Objects.

@@ -69,7 +69,7 @@ func database(t *testing.T, history ...write) string {
 
 func read(t *testing.T, history ...write) Contents {
 	t.Helper()
-	contents, err := Read(database(t, history...))
+	contents, err := Read(database(t, history...), "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -135,7 +135,7 @@ func rehearseRestore(ctx context.Context, source archive.Source, dir string) err
 	}
 
 	store := filepath.Join(dir, archive.StoreName)
-	if _, err := nodestate.ReadStore(store); err != nil {
+	if _, err := nodestate.ReadStore(store, ""); err != nil { // Only the error matters.
 		return err
 	}
 	return etcdstore.Restore(ctx, filepath.Join(dir, "etcd"), store, time.Now(), slog.New(slog.DiscardHandler))

@@ -96,13 +96,13 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		return err
 	}
 	c.addKey()
-	c.state.HostPaths, err = c.AllHostPaths(ctx, c.state.HostPaths)
+	c.state.Host, err = c.HostUsage(ctx, c.state.Host)
 	if err != nil {
 		return err
 	}
 
 	objects := c.state.Objects
-	covered := c.CoverageOf(objects, c.state.HostPaths)
+	covered := c.CoverageOf(objects, c.state.Host.Volumes)
 	for _, t := range covered.Targets {
 		if err := c.addVolume(ctx, t); err != nil {
 			return err
@@ -115,6 +115,12 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	for _, o := range others {
 		if claim := objects.Claim(o.Claim); claim != nil {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
+		}
+	}
+	for _, v := range c.state.Host.Unmet(c.Settings.Backups.HostPaths) {
+		// A path that no backup has had is left out, so that a user's template does not change the backup.
+		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup {
+			c.omit(v.Omission())
 		}
 	}
 	for _, gap := range covered.Gaps {

@@ -31,12 +31,15 @@ func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) 
 	if err != nil {
 		return err
 	}
-	u.store.HostPaths, err = u.AllHostPaths(ctx, u.store.HostPaths)
+	u.store.Host, err = u.HostUsage(ctx, u.store.Host)
 	if err != nil {
 		return err
 	}
+	for _, w := range u.store.Host.Warnings(u.Settings.Backups.HostPaths) {
+		u.Progress.Step(fmt.Sprintf("Warning: %s: %q: %s: %s", w.Object, w.Field, w.Message, w.Hint))
+	}
 	// A full disk must not fail a backup to another disk.
-	if err := u.SaveHostPaths(u.store.HostPaths); err != nil {
+	if err := u.SaveHostPaths(u.store.Host); err != nil {
 		u.Progress.Step(fmt.Sprintf("Warning: cannot record the annotations of host directories: %v", err))
 	}
 	u.samples = nil
@@ -94,7 +97,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 	u.session.SetObjects(objects)
 
 	var all, readable []*claimdata.Volume
-	for _, t := range u.CoverageOf(objects, u.store.HostPaths).Targets {
+	for _, t := range u.CoverageOf(objects, u.store.Host.Volumes).Targets {
 		all = append(all, t.Volume)
 		if t.IsExcluded() {
 			continue

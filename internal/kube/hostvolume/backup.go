@@ -34,6 +34,14 @@ func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
 	return volumes
 }
 
+// Writable returns the paths of those volumes of a pod or a template in which it can store data.
+func Writable(spec corev1.PodSpec) (paths []string) {
+	for _, v := range Of(nil, spec) {
+		paths = append(paths, v.Path)
+	}
+	return paths
+}
+
 // ExcludedPaths returns the paths in Excluded.
 func (v Volume) ExcludedPaths() []string {
 	return strings.FieldsFunc(v.Excluded, func(r rune) bool { return r == '\n' })

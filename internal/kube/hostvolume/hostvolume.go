@@ -2,6 +2,7 @@
 package hostvolume
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -18,6 +19,11 @@ type Volume struct {
 	Mode string `json:"mode"`
 	// Excluded has the relative paths of the volumes inside this one that the same pod excludes, one on each line.
 	Excluded string `json:"excluded,omitempty"`
+}
+
+// Compare orders volumes by their paths, and then by their other fields.
+func Compare(a, b Volume) int {
+	return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Excluded, b.Excluded))
 }
 
 // isPersistent reports whether a volume is a file or a directory that survives a reboot.

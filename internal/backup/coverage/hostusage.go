@@ -1,0 +1,133 @@
+package coverage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// HostUsage is what a node's pods and workloads say about the paths of the host.
+type HostUsage struct {
+	// Volumes are the hostPath volumes that backups act on.
+	Volumes []hostvolume.Volume
+	// Writable has the paths that pods can write.
+	Writable []string
+	// Ignored are the annotated volumes that backups do not act on.
+	Ignored []IgnoredVolume
+	// IsRestricted indicates that some namespace does not admit all pods.
+	IsRestricted bool
+}
+
+// An IgnoredVolume is a hostPath volume whose annotation may be that of a user who has no access to the host.
+type IgnoredVolume struct {
+	hostvolume.Volume
+	// Object has the annotation. It is zero if only the record of an earlier release names the volume.
+	Object health.Object
+}
+
+// Add adds a pod or a workload of the API, and returns the paths of those of its volumes that backups act on. This
+// is the only way for an object of the API to affect which paths of the host are backed up or restored.
+//
+// A template counts only if its namespace admits its pods. Of a pod that would not be admitted now, the volumes
+// count, because they were admitted once and cannot be changed. Its annotations can be changed, and do not count.
+func (u *HostUsage) Add(policy *podsecurity.Policy, object health.Object, template *corev1.PodTemplateSpec) (paths []string) {
+	volumes, writable := hostvolume.Of(template.Annotations, template.Spec), hostvolume.Writable(template.Spec)
+	if len(volumes) > 0 && !policy.Admits(object.Namespace, template) {
+		for _, v := range volumes {
+			if v.Mode != "" {
+				u.Ignored = append(u.Ignored, IgnoredVolume{Volume: v, Object: object})
+			}
+		}
+		if object.Kind != "Pod" {
+			return nil
+		}
+		volumes = hostvolume.Of(nil, template.Spec)
+	}
+
+	u.Volumes = append(u.Volumes, volumes...)
+	u.Writable = append(u.Writable, writable...)
+	for _, v := range volumes {
+		paths = append(paths, v.Path)
+	}
+	return paths
+}
+
+// Unmet returns the ignored volumes for which no other annotation, nor the setting backups.hostPaths, has the same
+// effect. It returns each path once for each namespace, and prefers a workload to its pods.
+func (u HostUsage) Unmet(hostPaths []string) (unmet []IgnoredVolume) {
+	requested, annotated := u.requested(hostPaths), sets.New[string]()
+	for _, v := range u.Volumes {
+		if v.Mode != "" {
+			annotated.Insert(v.Path)
+		}
+	}
+
+	seen := sets.New[[2]string]()
+	for _, ofPods := range []bool{false, true} {
+		for _, v := range u.Ignored {
+			key := [2]string{v.Object.Namespace, v.Path}
+			isMet := requested.Has(v.Path) || (v.Mode == wellknown.BackupExclude && annotated.Has(v.Path))
+			if (v.Object.Kind == "Pod") == ofPods && !isMet && !seen.Has(key) {
+				seen.Insert(key)
+				unmet = append(unmet, v)
+			}
+		}
+	}
+	return unmet
+}
+
+// requested returns the paths for which there is a valid request of a backup.
+func (u HostUsage) requested(hostPaths []string) sets.Set[string] {
+	paths := sets.New(hostPaths...)
+	for _, v := range u.Volumes {
+		if v.Mode != wellknown.BackupExclude && slices.Contains(modes, v.Mode) {
+			paths.Insert(v.Path)
+		}
+	}
+	return paths
+}
+
+// Warnings reports the annotations that have no effect. hostPaths is the setting backups.hostPaths.
+func (u HostUsage) Warnings(hostPaths []string) (warnings []health.Problem) {
+	warn := func(object health.Object, path, message, hint string) {
+		warnings = append(warnings, health.Problem{
+			Code: health.HostPathNotBackedUp, Severity: health.Warning, Object: object, Field: path, Message: message, Hint: hint,
+		})
+	}
+	host := health.Object{Kind: "Host"}
+	for _, v := range u.Unmet(hostPaths) {
+		if v.Object == (health.Object{}) {
+			warn(host, v.Path, v.cause(), "back up while the node runs")
+			continue
+		}
+		warn(v.Object, v.Path, v.cause(), "anyone who can edit that namespace may have written the annotation; if it is yours, "+
+			"put the workload into the node's manifests, or add the directory to backups.hostPaths; otherwise remove the annotation")
+	}
+
+	// Without a valid request, the backup of the directory fails, which is reported as an error.
+	requested := u.requested(hostPaths)
+	for _, v := range u.Volumes {
+		if v.Mode != "" && !slices.Contains(modes, v.Mode) && requested.Has(v.Path) {
+			requested.Delete(v.Path)
+			message := fmt.Sprintf("the annotation %s has the invalid value %q, so backups use the mode of another request", wellknown.BackupVolumePrefix+v.Name, v.Mode)
+			warn(host, v.Path, message, "use one of "+strings.Join(modes, ", "))
+		}
+	}
+	return warnings
+}
+
+func (v IgnoredVolume) cause() string {
+	annotation := wellknown.BackupVolumePrefix + v.Name
+	if v.Object == (health.Object{}) {
+		return fmt.Sprintf("backups ignore the annotation %s, because an earlier release recorded it without checking who may have written it", annotation)
+	}
+	return fmt.Sprintf("backups ignore the annotation %s, because Pod Security does not admit hostPath volumes in namespace %s", annotation, v.Object.Namespace)
+}

@@ -1,0 +1,76 @@
+// Package podsecurity decides whether the Pod Security admission of a standalone node would admit a pod.
+//
+// The API only warns of a template whose pods it would reject, and an account with "edit" can change the labels,
+// annotations and managed fields of any object in its namespace. So the node acts on the host paths and the
+// annotations of an object in the API only if [Policy.Admits] its pods. What the owner has supplied is read from the
+// node's own records instead.
+//
+// A Policy is immutable, and does no I/O.
+package podsecurity
+
+import (
+	"cmp"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
+)
+
+// A Policy is the enforced level of each namespace.
+type Policy struct {
+	defaultLevel api.Level
+	labels       map[string]map[string]string // by namespace
+	evaluator    policy.Evaluator
+}
+
+// New returns the policy of a node. defaultLevel is its setting security.podSecurity, or "".
+func New(defaultLevel string, namespaces []*corev1.Namespace) (*Policy, error) {
+	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("load the Pod Security checks: %w", err)
+	}
+	p := &Policy{defaultLevel: api.Level(defaultLevel), labels: map[string]map[string]string{}, evaluator: evaluator}
+	for _, namespace := range namespaces {
+		p.labels[namespace.Name] = namespace.Labels
+	}
+	return p, nil
+}
+
+// Admits reports whether a namespace admits the pods of a template.
+func (p *Policy) Admits(namespace string, template *corev1.PodTemplateSpec) bool {
+	return p.Violation(namespace, template) == ""
+}
+
+// Violation returns why a namespace rejects the pods of a template, or "".
+func (p *Policy) Violation(namespace string, template *corev1.PodTemplateSpec) string {
+	level := p.level(namespace)
+	result := policy.AggregateCheckResults(p.evaluator.EvaluatePod(level, &template.ObjectMeta, &template.Spec))
+	if result.Allowed {
+		return ""
+	}
+	return fmt.Sprintf("violates PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
+}
+
+// IsRestrictive reports whether any namespace rejects some pods.
+func (p *Policy) IsRestrictive() bool {
+	for namespace := range p.labels {
+		if p.level(namespace).Level != api.LevelPrivileged {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *Policy) level(namespace string) api.LevelVersion {
+	level := api.LevelVersion{Level: api.LevelPrivileged, Version: api.LatestVersion()}
+	// A default level comes with this exemption, which even a label does not override.
+	if p.defaultLevel != "" && namespace == metav1.NamespaceSystem {
+		return level
+	}
+	level.Level = cmp.Or(p.defaultLevel, level.Level)
+	// As in admission, an invalid label results in the strictest level.
+	levels, _ := api.PolicyToEvaluate(p.labels[namespace], api.Policy{Enforce: level})
+	return levels.Enforce
+}
