@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Query says what is to be restored.
@@ -134,12 +136,15 @@ func (q Query) copyHint() string {
 
 	var hints []string
 	if slices.ContainsFunc(q.Claims, func(name string) bool { return !path.IsAbs(name) }) {
-		hints = append(hints, "to replace the files of a claim with the backup of another, stop its application and run "+
-			`"holdfast restic dump --path /holdfast/claims/OLD `+snapshot+`:/holdfast/claims/OLD / | holdfast volume import --overwrite NEW", with each name as NAMESPACE/NAME`)
+		const old = "/holdfast/claims/OLD"
+		dump := shellword.Command("holdfast restic dump").Flag("--path", old).Arg(snapshot+":"+old, "/")
+		hints = append(hints, fmt.Sprintf("to replace the files of a claim with the backup of another, stop its application and run %q, with each name as NAMESPACE/NAME",
+			dump.Pipe(shellword.Command("holdfast volume import --overwrite NEW"))))
 	}
 	if slices.ContainsFunc(q.Claims, path.IsAbs) {
-		hints = append(hints, "to copy a directory that has moved out of a backup, run "+
-			`"holdfast restic restore --path /holdfast/host/OLD `+snapshot+`:/holdfast/host/OLD --target DIR", with its former path in place of /OLD`)
+		const old = "/holdfast/host/OLD"
+		extract := shellword.Command("holdfast restic restore").Flag("--path", old).Arg(snapshot + ":" + old).Flag("--target DIR")
+		hints = append(hints, fmt.Sprintf("to copy a directory that has moved out of a backup, run %q, with its former path in place of /OLD", extract))
 	}
 	if !q.At.IsZero() {
 		hints = append(hints, `"holdfast restic snapshots" lists the ID of each backup with its time and path`)

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -106,17 +107,18 @@ type session struct {
 	conn      *net.UnixConn
 	responses *json.Decoder
 	pods      []Pod
-	// rootDirFlag directs the commands in errors at the agent's node.
-	rootDirFlag string
+	// node is the agent's node, at which the commands in errors are directed.
+	node *instance.Instance
 }
 
 // open sends a request to the agent, and waits until the agent grants it.
 func open(ctx context.Context, in *instance.Instance, r request) (*session, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket(in))
 	if err != nil {
-		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run "holdfast restart%s")`, err, in.RootDirFlag())
+		return nil, fmt.Errorf(`the agent cannot freeze pods: %w (wait until the node is ready; after an upgrade, run %q)`,
+			err, in.RestartCommand())
 	}
-	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn), rootDirFlag: in.RootDirFlag()}
+	s := &session{conn: conn.(*net.UnixConn), responses: json.NewDecoder(conn), node: in}
 
 	ctx, cancel := context.WithTimeoutCause(ctx, grantTimeout, errors.New(`the agent does not respond: see "holdfast status"`))
 	defer cancel()
@@ -144,8 +146,9 @@ func (s *session) receive() ([]Pod, error) {
 	case err != nil:
 		return nil, errAgentExited
 	case r.InUse:
-		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with "holdfast stop%[2]s NAME", `+
-			`any other workload by scaling it to 0, a static pod by removing it from its file, or all with "holdfast down%[2]s"`, r.Error, s.rootDirFlag)
+		return nil, fmt.Errorf(`%s: stop the pods that use it: an application or one of its workloads with %q, `+
+			`any other workload by scaling it to 0, a static pod by removing it from its file, or all with %q`,
+			r.Error, s.node.WithRootDir(shellword.Command("holdfast stop")).Arg("NAME"), s.node.DownCommand())
 	case r.Error != "":
 		return nil, errors.New(r.Error)
 	default:
@@ -182,7 +185,8 @@ func CheckNoPods(ctx context.Context, in *instance.Instance) error {
 				return err
 			}
 			if running {
-				return fmt.Errorf(`pods are running without an agent: stop them with "holdfast down%[1]s", or start the agent with "holdfast up --detach%[1]s"`, in.RootDirFlag())
+				return fmt.Errorf(`pods are running without an agent: stop them with %q, or start the agent with %q`,
+					in.DownCommand(), in.UpCommand())
 			}
 		}
 		return nil

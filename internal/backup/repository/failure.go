@@ -13,7 +13,7 @@ import (
 
 // RepairHint returns the remedy for damaged data in the repository.
 func RepairHint(in *instance.Instance) string {
-	return fmt.Sprintf(`run "%s backup --now --repair", which loses nothing; no backup expires until a check has passed`, in.Command())
+	return fmt.Sprintf("run %q, which loses nothing; no backup expires until a check has passed", in.Holdfast("backup").Flag("--now --repair"))
 }
 
 // The reasons for which a run creates no repository.
@@ -25,18 +25,18 @@ var (
 // FailureOf returns an error of a scheduled backup with its remedy, if one is known.
 func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	f := offsite.Failure{Message: strings.ReplaceAll(err.Error(), "\n", "; ")}
-	command := in.Command()
+	backUp := in.Holdfast("backup").Flag("--now")
 	switch {
 	case errors.Is(err, ErrGone):
-		f.Hint = fmt.Sprintf(`mount its disk, or check its address; if it is lost, "%[1]s restic init" creates an empty one, and "%[1]s backup --now" fills it`, command)
+		f.Hint = fmt.Sprintf("mount its disk, or check its address; if it is lost, %q creates an empty one, and %q fills it", in.Holdfast("restic", "init"), backUp)
 	case errors.Is(err, ErrOwnDisk):
-		f.Hint = fmt.Sprintf(`mount its disk; or, to create it there, run "%s backup --now"`, command)
+		f.Hint = fmt.Sprintf("mount its disk; or, to create it there, run %q", backUp)
 	case errors.Is(err, restic.ErrPassword):
 		f.Hint = "put the repository's password into backups.passwordFile"
 	case errors.Is(err, restic.ErrCredentials):
 		f.Hint = "check the credentials in backups.environmentFile, and what the storage permits them"
 	case errors.Is(err, restic.ErrHostKey):
-		f.Hint = fmt.Sprintf(`give ssh the host and port of backups.repository, written in the same way; then run "%s backup --now"`, command)
+		f.Hint = fmt.Sprintf("give ssh the host and port of backups.repository, written in the same way; then run %q", backUp)
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
 	case errors.Is(err, restic.ErrUnknownCA):

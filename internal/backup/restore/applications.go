@@ -97,7 +97,7 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (users 
 			continue
 		}
 		if app.Stopped {
-			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until "%s".`, app.Name, f.command("start", app.Name)))
+			f.Progress.Step(fmt.Sprintf(`Application %s is stopped, and stays so until %q.`, app.Name, f.Instance.Holdfast("start", app.Name)))
 			continue
 		}
 		users = append(users, app)
@@ -129,8 +129,8 @@ func innerVolumeNotes(dir string, apps []control.Application, separate []*claimd
 				return isInner(path) && isWithin(v.Path, path)
 			})
 			if isInner(v.Path) && !isSeparate && affects(v.Path) {
-				notes.Insert(fmt.Sprintf("%s of application %s is inside it, and is replaced too; --exclude-claim %s leaves it unchanged",
-					v.Path, app.Name, shellword.Quote(v.Path)))
+				notes.Insert(fmt.Sprintf("%s of application %s is inside it, and is replaced too; %s leaves it unchanged",
+					v.Path, app.Name, shellword.Line{}.Flag("--exclude-claim", v.Path)))
 			}
 		}
 	}
@@ -150,8 +150,8 @@ func (f filling) whileStopped(ctx context.Context, apps []control.Application, r
 		// A request to stop that has failed may have taken effect.
 		defer func() {
 			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
-				f.Progress.Step(fmt.Sprintf(`Application %s stays stopped, because the restore of its data is unfinished. Repeat this command, and then run "%s".`,
-					name, f.command("start", name)))
+				f.Progress.Step(fmt.Sprintf(`Application %s stays stopped, because the restore of its data is unfinished. Repeat this command, and then run %q.`,
+					name, f.Instance.Holdfast("start", name)))
 				record.End(false)
 				return
 			}
@@ -175,21 +175,16 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 	if app.State == appstatus.Paused {
 		start = agent.StartApplicationPaused
 		for _, workload := range app.StoppedWorkloads {
-			f.Progress.Step(fmt.Sprintf(`%s was stopped, and stays so until "%s".`, workload, f.command("start", app.Name)))
+			f.Progress.Step(fmt.Sprintf(`%s was stopped, and stays so until %q.`, workload, f.Instance.Holdfast("start", app.Name)))
 		}
 		if len(app.StoppedWorkloads) == 0 {
-			f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until "%s".`, app.Name, f.command("resume", app.Name)))
+			f.Progress.Step(fmt.Sprintf(`Application %s was paused, and stays so until %q.`, app.Name, f.Instance.Holdfast("resume", app.Name)))
 		}
 	}
 	if err := start(ctx, app.Name); err != nil {
-		return fmt.Errorf(`start application %s: %w: run "%s"`, app.Name, err, f.command("start", app.Name))
+		return fmt.Errorf(`start application %s: %w: run %q`, app.Name, err, f.Instance.Holdfast("start", app.Name))
 	}
 	return nil
-}
-
-// command returns a command for an application, to print.
-func (f filling) command(verb, app string) string {
-	return f.Instance.Command() + " " + verb + " " + shellword.Quote(app)
 }
 
 // restartReaders restarts the pods that have kept running on replaced data. The data is in place, so a failure

@@ -340,7 +340,8 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 			targets = append(targets, present.Protect(claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded}))
 			continue
 		case hasNoVolume && !a.Running:
-			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with "holdfast up --detach%s"`, err, f.Instance.RootDirFlag())
+			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with %q`,
+				err, f.Instance.UpCommand())
 		case hasNoVolume && canBeBound:
 			unbound = append(unbound, claim)
 			continue

@@ -131,7 +131,7 @@ func (r NodeConfig) dryRun(ctx context.Context) (Restored, error) {
 	present := &instance.Instance{Root: root}
 	_, job.running = present.Running()
 	if job.running {
-		r.Progress.Step(fmt.Sprintf(`The node is running: a restore needs "holdfast down%s" first.`, present.RootDirFlag()))
+		r.Progress.Step(fmt.Sprintf(`The node is running: a restore needs %q first.`, present.DownCommand()))
 	}
 	err = job.run(ctx)
 	return job.done, errors.Join(err, stage.Discard())
@@ -390,7 +390,7 @@ func lockRoot(root string) (abs string, release func() error, err error) {
 	in := &instance.Instance{Root: abs}
 	release, err = in.Lock()
 	if errors.Is(err, instance.ErrRunning) {
-		err = fmt.Errorf(`%w: stop it first, with "holdfast down%s"`, err, in.RootDirFlag())
+		err = fmt.Errorf(`%w: stop it first, with %q`, err, in.DownCommand())
 	}
 	if err != nil {
 		return "", nil, err

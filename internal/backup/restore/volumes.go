@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -33,11 +32,11 @@ func planVolumes(ctx context.Context, session *claimdata.Session, backup *archiv
 }
 
 func excludeHint(refused *claimdata.RefusedError) string {
-	words := []string{"Nothing was changed. To restore the rest, add"}
+	var flags shellword.Line
 	for _, claim := range refused.Claims {
-		words = append(words, "--exclude-claim", shellword.Quote(claim))
+		flags = flags.Flag("--exclude-claim", claim)
 	}
-	return strings.Join(words, " ")
+	return fmt.Sprintf("Nothing was changed. To restore the rest, add %s", flags)
 }
 
 // A Confirm returns an error unless the operator accepts that data is erased. A nil Confirm accepts that.

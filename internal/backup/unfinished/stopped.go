@@ -76,7 +76,7 @@ func StoppedProblems(root string, apps []control.Application) (problems []health
 				Object:   control.ApplicationObject(app.Name),
 				Since:    info.ModTime(),
 				Message:  "a restore or an undo has stopped it, and has ended without starting it again",
-				Hint:     fmt.Sprintf(`repeat that command, and then run "holdfast start %s"`, shellword.Quote(app.Name)),
+				Hint:     fmt.Sprintf("repeat that command, and then run %q", shellword.Command("holdfast start", app.Name)),
 			})
 		}
 	}

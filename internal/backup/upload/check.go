@@ -183,14 +183,14 @@ func (u *job) dropDamagedData(ctx context.Context, brokenPacks []string) (err er
 
 // checkHint returns the remedy for a check that has failed.
 func (u *job) checkHint(failure error) string {
+	backUp := u.Node.Holdfast("backup").Flag("--now")
 	// No command of restic repairs or removes such a file.
 	if kind, prefix := restic.CorruptFile(failure); kind == "snapshot" {
-		return fmt.Sprintf(`one snapshot is lost: on the storage, move the file snapshots/%s* out of the repository, and then run "%s backup --now"`,
-			prefix, u.Node.Command())
+		return fmt.Sprintf("one snapshot is lost: on the storage, move the file snapshots/%s* out of the repository, and then run %q", prefix, backUp)
 	}
 	if !u.Repair {
 		return repository.RepairHint(u.Node)
 	}
 	return fmt.Sprintf(`earlier backups lack data that the node no longer has; to give that data up for good, `+
-		`run "%[1]s restic repair snapshots --forget", which names the files, and then "%[1]s backup --now"`, u.Node.Command())
+		`run %q, which names the files, and then %q`, u.Node.Holdfast("restic", "repair", "snapshots").Flag("--forget"), backUp)
 }
