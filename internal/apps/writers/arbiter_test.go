@@ -375,6 +375,15 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+// imitatedMirror returns a pod with the program of database, and with the owner of a mirror pod.
+func imitatedMirror(n *node) *v1.Pod {
+	pod, _ := parse(n.T, database("static"))[0].Pod()
+	pod.Namespace = "default"
+	pod.Name = "static"
+	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: "n", Controller: new(true)}}
+	return pod
+}
+
 func TestAdoption(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare func(*node)
@@ -388,7 +397,31 @@ func TestAdoption(t *testing.T) {
 		"two workloads of a chart":      {func(n *node) { n.install(database("api")); n.install(database("worker")) }, true},
 		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)) }, true},
 		"scaled with kubectl":           {func(n *node) { n.write(database("db")); n.create(database("db", twice)) }, false},
-		"a stopped copy":                {func(n *node) { n.write(database("db")); n.write(database("copy")); n.stop("copy") }, false},
+		"a copy made through the API":   {func(n *node) { n.write(database("db", onHost)); n.create(database("copy", onHost)) }, false},
+		"a copy whose pods are not admitted": {func(n *node) {
+			n.arbiter.cfg.PodSecurity = "baseline"
+			n.write(database("db", onHost))
+			n.create(database("copy", onHost))
+		}, true},
+		"a copy whose pod was admitted earlier": {func(n *node) {
+			n.arbiter.cfg.PodSecurity = "baseline"
+			n.write(database("db", onHost))
+			n.create(database("copy", onHost))
+			n.pod("copy-a")
+		}, false},
+		"a pod that was admitted earlier": {func(n *node) {
+			n.arbiter.cfg.PodSecurity = "baseline"
+			n.write(database("db", onHost))
+			n.pod("db-a")
+		}, true},
+		"replicas with the annotations of a chart": {func(n *node) { n.create(database("db", twice, exported)) }, true},
+		"replicas with the label of a file":        {func(n *node) { n.create(database("db", twice)); n.remove("db") }, true},
+		"a copy of a static pod": {func(n *node) {
+			n.create(database("db"))
+			n.declared.StaticPods = []*v1.Pod{imitatedMirror(n)}
+		}, false},
+		"a copy of an imitated mirror pod": {func(n *node) { n.create(database("db")); n.put(imitatedMirror(n)) }, true},
+		"a stopped copy":                   {func(n *node) { n.write(database("db")); n.write(database("copy")); n.stop("copy") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)

@@ -31,6 +31,7 @@ var (
 	inVersion2    = []string{"db:1", "db:2"}
 	asWorker      = []string{"image:", "args: [worker], image:"}
 	withoutData   = []string{"persistentVolumeClaim: {claimName: data}", "emptyDir: {}"}
+	onHost        = []string{"persistentVolumeClaim: {claimName: data}", "hostPath: {path: /srv/db}"}
 	onNFS         = []string{"persistentVolumeClaim: {claimName: data}", "nfs: {server: nas, path: /db}"}
 	sharing       = []string{"metadata: {", `metadata: {annotations: {holdfast.dev/shares-data: "true"}, `}
 	silenced      = []string{"metadata: {", "metadata: {annotations: {holdfast.dev/silence: RolloutSharesData}, "}

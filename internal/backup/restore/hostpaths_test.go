@@ -3,6 +3,7 @@ package restore
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
@@ -62,6 +63,36 @@ func TestNodeRestoresHostDirectories(t *testing.T) {
 	h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite, Exclude: []string{inner}})
 	h.WantNote(saved, outer)
 	h.WantNote(present, inner)
+}
+
+// A backup of an earlier release may have any directory that a user has named.
+func TestRestoreFollowsNoLinkOfAContainer(t *testing.T) {
+	for name, writable := range map[string]func(*host) string{
+		"in a claim": func(h *host) string {
+			h.AddClaim(db, saved)
+			return h.Dir(db)
+		},
+		"in the hostPath volume of a stopped application": func(h *host) string {
+			dir := h.Disk + "/uploads"
+			h.SetApplications(control.Application{Name: "site", Stopped: true, HostPaths: []string{dir}})
+			return dir
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHostWithDirectories(t)
+			private := h.Disk + "/private"
+			dir := h.AddHostDirectory(strings.TrimPrefix(writable(h), h.Disk)+"/files", saved)
+			h.backUpToRepository()
+			h.WriteNote(present, private)
+			testkit.Must(t, os.RemoveAll(dir))
+			testkit.Must(t, os.Symlink(private, dir))
+
+			backuphost.WantError(t, h.overwrite(dir), dir+" is a symlink")
+			h.Stop()
+			h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite})
+			h.WantNote(present, private)
+		})
+	}
 }
 
 // The disk is nearly full, so the node would erase the replaced files from its trash.

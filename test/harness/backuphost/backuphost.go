@@ -107,6 +107,12 @@ func (h *Host) SetStoreUID(uid types.UID) {
 	testkit.Must(h.T, put(h.T.Context(), h.agent.store, "namespaces/kube-system", namespace))
 }
 
+// Put writes an object to the store of the running node. key is RESOURCE/NAME, or RESOURCE/NAMESPACE/NAME.
+func (h *Host) Put(key string, object any) {
+	h.T.Helper()
+	testkit.Must(h.T, put(h.T.Context(), h.agent.store, key, object))
+}
+
 func coreType(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 
 func put(ctx context.Context, store *etcdstore.Store, key string, object any) error {

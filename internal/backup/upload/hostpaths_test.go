@@ -1,0 +1,119 @@
+package upload
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/backuphost"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// addTemplate creates a directory with the note "first", and a Deployment in the API that annotates it.
+func (h host) addTemplate(name, mode string) (dir string) {
+	dir = h.Disk + "/" + name
+	h.WriteNote("first", dir)
+	h.Put("deployments/web/"+name, json.RawMessage(fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment",
+		"metadata": {"namespace": "web", "name": %q}, "spec": {"template": {"metadata": {"annotations": {"backup.holdfast.dev/v": %q}},
+		"spec": {"volumes": [{"name": "v", "hostPath": {"path": %q}}]}}}}`, name, mode, dir)))
+	return dir
+}
+
+func (h host) restrict() {
+	h.Put("namespaces/web", json.RawMessage(`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "web"}}`))
+	h.Configure(func(c *nodeconfig.Config) { c.Security.PodSecurity = "baseline" })
+}
+
+// omittedPaths returns the paths that the index of the newest backup names as omitted.
+func (h host) omittedPaths() (paths []string) {
+	h.T.Helper()
+	client, err := repository.NewClient(h.Settings.Backups, restic.Config{})
+	testkit.Must(h.T, err)
+	testkit.Must(h.T, repository.WithState(h.T.Context(), client, h.Runs()[0], h.T.TempDir(), func(source archive.Source) error {
+		index, err := archive.ReadIndex(source)
+		for _, o := range index.Omitted {
+			if o.Path != "" {
+				paths = append(paths, o.Path)
+			}
+		}
+		return err
+	}))
+	return paths
+}
+
+func TestOnlyTheOwnersTemplatesCountInARestrictedNamespace(t *testing.T) {
+	h := newHost(t)
+	former := h.addTemplate("former", "live")
+	h.backUp()
+	h.wantBackedUp("first", former)
+
+	h.restrict()
+	private := h.addTemplate("private", "live")
+	// A user has changed the annotations of the owner's workload and static pod.
+	declared, static := h.addTemplate("declared", "tyop"), h.addTemplate("static", "exclude")
+	h.SetApplications(control.Application{
+		Name:              "site",
+		HostVolumes:       []hostvolume.Volume{{Path: declared, Name: "v", Mode: "live"}},
+		StaticHostVolumes: []hostvolume.Volume{{Path: static, Name: "v", Mode: "live"}},
+	})
+	for _, state := range []string{"running", "stopped"} {
+		t.Log("the node is", state)
+		steps := &backuphost.Steps{T: t}
+		h.mustRun(Config{Progress: steps})
+		h.wantBackedUp("first", declared, static)
+		h.wantBackedUp("", private, former)
+		steps.Want("Warning: Deployment web/former")
+		if got := h.omittedPaths(); state == "running" && !slices.Equal(got, []string{former}) {
+			t.Errorf("the backup names %q as omitted, want only %s", got, former)
+		}
+		h.Stop()
+	}
+}
+
+func TestRecordOfAnEarlierRelease(t *testing.T) {
+	for name, want := range map[string]string{"unrestricted": "first", "restricted": ""} {
+		t.Run(name, func(t *testing.T) {
+			h := newHost(t)
+			if name == "restricted" {
+				h.restrict()
+			}
+			dir := h.Disk + "/recorded"
+			h.WriteNote("first", dir)
+			h.Stop()
+			testkit.WriteFile(t, h.Path("state/backup-host-paths.json"), fmt.Sprintf(`{"version": 1, "volumes": [{"path": %q, "volume": "v", "mode": "live"}]}`, dir))
+
+			for range 2 { // The first run must not make the record look checked.
+				steps := &backuphost.Steps{T: t}
+				h.mustRun(Config{Progress: steps})
+				h.wantBackedUp(want, dir)
+				if want == "" {
+					steps.Want("an earlier release recorded it")
+				}
+			}
+		})
+	}
+}
+
+func TestLinkThatAppearsDuringABackupIsNotFollowed(t *testing.T) {
+	h := newHost(t)
+	private := h.Disk + "/private"
+	h.WriteNote("private", private)
+	dir := h.AddHostDirectory("site/uploads", "first")
+	// The link appears after the last check of the path.
+	h.mustRun(Config{Progress: &backuphost.Steps{T: t, OnStep: func(step string) {
+		if step == dir+": uploading without a freeze" {
+			testkit.Must(t, os.Rename(dir, dir+".old"))
+			testkit.Must(t, os.Symlink(private, dir))
+		}
+	}}})
+	h.wantFailure(h.part(dir).Failure, "not a directory")
+	h.wantBackedUp("", dir)
+}
