@@ -18,7 +18,7 @@ const (
 	BackupNotIncremental Code = "BackupNotIncremental"
 	// NoBackup means that claims have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
-	// HostPathNotBackedUp means that a pod can write to a directory of the host that scheduled backups omit.
+	// HostPathNotBackedUp means that a pod can write to a directory of the host that scheduled backups omit, or a directory's backup annotation has no effect.
 	HostPathNotBackedUp Code = "HostPathNotBackedUp"
 	// VolumeHidden means that a VOLUME of a container's image hides a part of a claim, so the files there are erased with the container.
 	VolumeHidden Code = "VolumeHidden"

@@ -101,7 +101,7 @@ func TestLinkThatAppearsAfterTheCheckIsNotFollowed(t *testing.T) {
 
 			testkit.Must(t, os.Rename(n.path("site/uploads"), n.path("site/old")))
 			symlink(t, n.path("private"), n.path("site/uploads"))
-			wantError(t, m.withTree(t.Context(), func(treetar.Tree) error { return nil }), "not a directory")
+			wantError(t, New(n.cfg).withTree(t.Context(), m, func(treetar.Tree) error { return nil }), "not a directory")
 			wantError(t, plan.Apply(t.Context(), a), "not a directory")
 			wantFiles(t, n.path("private"), private)
 		})
@@ -113,7 +113,7 @@ func TestOpenDirectoryIsNotRedirected(t *testing.T) {
 	files{"key": "secret"}.write(t, n.path("private"))
 	files{"key": "own"}.write(t, n.path("uploads"))
 	m := &member{Volume: HostDirectory(n.path("uploads")), at: place{path: n.path("uploads")}}
-	testkit.Must(t, m.withTree(t.Context(), func(tree treetar.Tree) error {
+	testkit.Must(t, New(n.cfg).withTree(t.Context(), m, func(tree treetar.Tree) error {
 		testkit.Must(t, os.Rename(n.path("uploads"), n.path("old")))
 		symlink(t, n.path("private"), n.path("uploads"))
 		wantFiles(t, tree.Dir, files{"key": "own"})
