@@ -19,7 +19,7 @@ type Reserved struct {
 	Kind     string // "kube reserved" or "system reserved", for events
 	Cgroup   string // kubeReservedCgroup or systemReservedCgroup
 	MilliCPU int64  // determines the CPU weight
-	Memory   int64  // bytes
+	Memory   int64  // bytes; with cgroup v2 the kernel also protects them from reclaim
 	PIDs     int64  // processes and threads
 }
 
@@ -66,6 +66,9 @@ func sliceOf(name string) string {
 func reservedProperties(unified bool, r Reserved) properties {
 	p := boundProperties(unified, r.Memory, r.PIDs)
 	maps.DeleteFunc(p, func(_ string, limit uint64) bool { return limit == orInfinity(0) })
+	if unified && r.Memory > 0 {
+		p["MemoryMin"] = uint64(r.Memory)
+	}
 	if r.MilliCPU > 0 {
 		maps.Copy(p, weightProperties(unified, cpuShares(r.MilliCPU)))
 	}
@@ -93,6 +96,9 @@ func (t tree) reserve(group string, r Reserved) error {
 	}
 	if r.Memory > 0 {
 		errs = append(errs, t.write(memoryController, group, memoryFile, number(r.Memory)))
+	}
+	if r.Memory > 0 && t.unified {
+		errs = append(errs, t.write("", group, "memory.min", number(r.Memory)))
 	}
 	if r.PIDs > 0 {
 		errs = append(errs, t.write(pidsController, group, "pids.max", number(r.PIDs)))

@@ -53,11 +53,14 @@ func TestEnforceReserved(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
-		"cpu.weight": "157", "memory.max": "1073741824", "pids.max": "max", "cgroup.subtree_control": "cpuset cpu memory",
+		"cpu.weight": "157", "memory.max": "1073741824", "memory.min": "1073741824", "pids.max": "max", "cgroup.subtree_control": "cpuset cpu memory",
 	} {
 		if got := fake.value(t, "", "/runtime", name); got != want {
 			t.Errorf("%s = %q, want %q", name, got, want)
 		}
+	}
+	if got := reservedProperties(true, Reserved{Memory: 1 << 30})["MemoryMin"]; got != 1<<30 {
+		t.Errorf("MemoryMin = %d, want the reservation", got)
 	}
 	err = m.EnforceReserved(t.Context(), Reserved{Cgroup: "/none", Memory: 1 << 30})
 	if err == nil || !strings.Contains(err.Error(), "/none does not exist") || fake.has("/none") {

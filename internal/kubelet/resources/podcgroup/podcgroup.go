@@ -184,7 +184,7 @@ func hasSwapLimits(hierarchy fs.FS) bool {
 
 // Ensure creates a pod's cgroup and its parents, sets its limits, and returns the path to use as
 // the sandbox's cgroup parent. It writes only values that differ, so it is cheap to call on every
-// sync.
+// sync. It lowers no memory or swap limit below the pod's usage; see CheckMemoryLimit.
 func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := validUID(pod.UID); err != nil {
 		return "", err
@@ -202,21 +202,26 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	defer m.durations.observe(operation, time.Now())
 	m.present[pod.UID] = true
 	want := limitsOf(pod, &m.cfg)
-	want.noSwap = m.cfg.NoSwap
 	if m.cfg.HasExclusiveCPUs != nil && m.cfg.HasExclusiveCPUs(pod) {
 		want.quota = 0
 	}
 
 	group := m.layout.Load().pod(want.class, pod.UID)
+	want.memory = m.tree.safeMemoryLimit(group, want.memory)
+	// A pod that began to swap under another setting may not fit into its memory limit without swap.
+	want.noSwap = m.cfg.NoSwap && m.V2() && m.tree.swapUsage(group) == 0
 	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err
 	}
 	if err := m.tree.set(group, want); err != nil {
 		return "", fmt.Errorf("limit cgroup %s: %w", group, err)
 	}
-	if want.class == v1.PodQOSBurstable && m.burstable[pod.UID] != want.milliCPU {
+
+	milliCPU, counted := m.burstable[pod.UID]
+	if want.class == v1.PodQOSBurstable && (!counted || milliCPU != want.milliCPU) {
 		m.burstable[pod.UID] = want.milliCPU
 		if err := m.updateBurstableWeightLocked(ctx); err != nil {
+			delete(m.burstable, pod.UID) // so that the next call writes the weight
 			return "", err
 		}
 	}
@@ -240,22 +245,23 @@ func (m *Manager) AllPods() string { return m.layout.Load().pods }
 // AllocatableMemory returns the memory limit of all pods together in bytes, or 0 if there is none.
 func (m *Manager) AllocatableMemory() int64 { return m.cfg.AllocatableMemory }
 
-// EnforceAllocatable sets or clears the limits on all pods together. A limit below the current
-// usage is an error until usage drops.
+// EnforceAllocatable sets or clears the limits on all pods together. A memory limit below their
+// working set is an error until the working set drops.
 func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.ensureSharedGroupsLocked(ctx); err != nil {
 		return err
 	}
-	bounds := boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)
+	memory, errMemory := m.safeAllocatableMemory() // the PID limit applies in spite of an error
+	bounds := boundProperties(m.V2(), memory, m.cfg.AllocatablePIDs)
 	if err := m.createLocked(ctx, m.AllPods(), bounds); err != nil {
 		return err
 	}
-	if err := m.tree.bound(m.AllPods(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs); err != nil {
+	if err := m.tree.bound(m.AllPods(), memory, m.cfg.AllocatablePIDs); err != nil {
 		return fmt.Errorf("limit cgroup %s: %w", m.AllPods(), err)
 	}
-	return nil
+	return errMemory
 }
 
 // Destroy removes the cgroups, in any QoS class, of a pod whose containers are gone. Like the

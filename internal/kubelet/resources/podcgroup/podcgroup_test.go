@@ -127,7 +127,7 @@ func fakeV2(t *testing.T, groups ...string) tree {
 		}
 		for name, content := range map[string]string{
 			"cgroup.controllers": "cpuset cpu memory pids", "cgroup.subtree_control": "cpuset cpu memory",
-			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "memory.swap.max": "max", "pids.max": "max", "hugetlb.2MB.max": "max",
+			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "memory.min": "0", "memory.swap.max": "max", "pids.max": "max", "hugetlb.2MB.max": "max",
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(content+"\n"), 0o644); err != nil {
 				t.Fatal(err)
@@ -183,6 +183,16 @@ func TestEnsureV2(t *testing.T) {
 	}
 	if got := fake.value(t, "", group, "memory.max"); got != "1073741824" {
 		t.Errorf("memory.max = %q after another process has changed it, want the pod's limit", got)
+	}
+}
+
+func TestBurstableWeightWithoutCPURequests(t *testing.T) {
+	m := managerWithFiles(t, Config{}, "/kubepods/burstable", map[string]string{"cpu.weight": "9"})
+	if _, err := m.Ensure(t.Context(), podWith("u1", v1.ResourceRequirements{Requests: list("", "16Mi")})); err != nil {
+		t.Fatal(err)
+	}
+	if got := m.tree.value(t, "", "/kubepods/burstable", "cpu.weight"); got != "1" {
+		t.Errorf("cpu.weight = %q, want 1", got)
 	}
 }
 

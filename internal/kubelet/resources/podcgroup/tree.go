@@ -187,7 +187,7 @@ func (t tree) setShares(group string, shares int64) error {
 }
 
 // bound sets a cgroup's memory limit in bytes and its PID limit. 0 means unlimited. The two limits are
-// independent: the kernel rejects a memory limit below the current usage, and the PID limit must apply even
+// independent: cgroup v1 rejects a memory limit below the current usage, and the PID limit must apply even
 // then.
 func (t tree) bound(group string, memory, pids int64) error {
 	var memoryErr, pidsErr error
@@ -288,8 +288,11 @@ func (t tree) write(controller, group, name, value string) error {
 	return write(dir, name, value)
 }
 
-// sameValue compares a value read from the kernel with one to be written. An unlimited memory limit is
-// written as -1 but read as the largest multiple of the page size.
+// unlimitedV1 exceeds any real memory limit. Cgroup v1 takes -1 for no limit, and reports it as the largest
+// multiple of the page size.
+const unlimitedV1 = 1 << 62
+
+// sameValue compares a value read from the kernel with one to be written.
 func sameValue(have, want string) bool {
 	if have == want {
 		return true
@@ -298,7 +301,7 @@ func sameValue(have, want string) bool {
 		return false
 	}
 	n, err := strconv.ParseInt(have, 10, 64)
-	return err == nil && n > 1<<62
+	return err == nil && n > unlimitedV1
 }
 
 // write writes a value to the existing control file name in dir.

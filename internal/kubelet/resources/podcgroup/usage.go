@@ -45,14 +45,12 @@ func (m *Manager) WorkingSet() (uint64, error) {
 // it. It applies [Config.CountAllocated].
 func (m *Manager) workingSet(group string) (uint64, error) {
 	t := m.tree
-	usageFile := "memory.usage_in_bytes"
 	inactiveKey, activeKey := "total_inactive_file", "total_active_file"
 	if t.unified {
-		usageFile = "memory.current"
 		inactiveKey, activeKey = "inactive_file", "active_file"
 	}
 
-	usage, err := t.number("memory", group, usageFile)
+	usage, err := t.memoryUsage(group)
 	if err != nil {
 		return 0, err
 	}
@@ -80,6 +78,14 @@ func (m *Manager) workingSet(group string) (uint64, error) {
 		}
 	}
 	return workingSet, nil
+}
+
+// memoryUsage returns a cgroup's bytes in memory, including its page cache.
+func (t tree) memoryUsage(group string) (uint64, error) {
+	if t.unified {
+		return t.number("memory", group, "memory.current")
+	}
+	return t.number("memory", group, "memory.usage_in_bytes")
 }
 
 // swapUsage returns a cgroup's bytes in swap, or 0 if the kernel does not account for swap.

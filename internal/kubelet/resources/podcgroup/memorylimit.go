@@ -1,0 +1,91 @@
+package podcgroup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// CheckMemoryLimit reports whether a pod's memory limit is lower than the limit that its cgroup has. If the
+// pod's usage does not fit into the lower limit, it returns an error with upstream's message, and Ensure leaves
+// the cgroup's limit unchanged. The usage includes what no running container holds, such as an emptyDir in memory.
+func (m *Manager) CheckMemoryLimit(pod *v1.Pod) (lower bool, err error) {
+	group := m.Group(pod)
+	want := limitsOf(pod, &m.cfg).memory
+	_, lower = m.tree.lowersMemoryLimit(group, want)
+	if !lower {
+		return false, nil
+	}
+	return true, m.tree.checkPodUsage(group, want)
+}
+
+// safeMemoryLimit returns the memory limit to write for a pod: want, or the cgroup's present limit while the
+// pod's usage does not fit into want. Cgroup v1 rejects a limit below the usage, but v2 runs the OOM killer.
+func (t tree) safeMemoryLimit(group string, want int64) int64 {
+	have, lower := t.lowersMemoryLimit(group, want)
+	if lower && t.checkPodUsage(group, want) != nil {
+		return have
+	}
+	return want
+}
+
+// lowersMemoryLimit returns a cgroup's memory limit and whether want is lower. A limit of 0 means unlimited. It
+// reports false if the cgroup does not exist, or has no memory controller.
+func (t tree) lowersMemoryLimit(group string, want int64) (have int64, lower bool) {
+	if want == 0 {
+		return 0, false
+	}
+	name := "memory.limit_in_bytes"
+	if t.unified {
+		name = "memory.max"
+	}
+	limit, err := t.number("memory", group, name)
+	switch {
+	case errors.Is(err, strconv.ErrSyntax), limit > unlimitedV1: // v2 has the word "max"
+		return 0, true
+	case err != nil:
+		return 0, false
+	}
+	return int64(limit), want < int64(limit)
+}
+
+// checkPodUsage returns an error unless a pod's memory usage is below limit. As upstream, it counts the page cache.
+func (t tree) checkPodUsage(group string, limit int64) error {
+	usage, err := t.memoryUsage(group)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("read the pod's memory usage: %w", err)
+	case usage >= uint64(limit):
+		return fmt.Errorf("attempting to set pod memory limit (%d) below current usage (%d)", limit, usage)
+	}
+	return nil
+}
+
+// safeAllocatableMemory returns the memory limit to write for all pods together. While their working set does
+// not fit into the configured limit, it returns the present limit and an error. Eviction acts on the same working
+// set, and unlike the OOM killer it respects priorities and grace periods.
+func (m *Manager) safeAllocatableMemory() (int64, error) {
+	want := m.cfg.AllocatableMemory
+	have, lower := m.tree.lowersMemoryLimit(m.AllPods(), want)
+	if !lower {
+		return want, nil
+	}
+	workingSet, err := m.WorkingSet()
+	if err != nil {
+		return have, err
+	}
+	if workingSet >= uint64(want) {
+		return have, fmt.Errorf("the memory limit (%d) is below the pods' working set (%d)", want, workingSet)
+	}
+	return want, nil
+}
+
+// SwapUsage returns the bytes that a container of a pod has in swap, or 0 if they are unknown.
+func (m *Manager) SwapUsage(pod *v1.Pod, containerID string) uint64 {
+	return m.tree.swapUsage(m.Container(m.Group(pod), containerID))
+}
