@@ -64,6 +64,8 @@ func (noVolumes) SubPath(context.Context, podvolumes.SubPath) (string, error) {
 type noCgroups struct{}
 
 func (noCgroups) Ensure(context.Context, *v1.Pod) (string, error) { return "", nil }
+func (noCgroups) CheckMemoryLimit(*v1.Pod) (bool, error)          { return false, nil }
+func (noCgroups) SwapUsage(*v1.Pod, string) uint64                { return 0 }
 func (noCgroups) Destroy(context.Context, types.UID) error        { return nil }
 
 type noObjects struct{}

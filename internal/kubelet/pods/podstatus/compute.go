@@ -64,6 +64,7 @@ func Compute(in Input) v1.PodStatus {
 
 	setAddresses(&s, &in)
 	s.InitContainerStatuses = containerStatuses(&in, initContainers)
+	in.Waits = waitsWithInitFailure(&in, s.InitContainerStatuses)
 	s.ContainerStatuses = containerStatuses(&in, regularContainers)
 	s.EphemeralContainerStatuses = containerStatuses(&in, ephemeralContainers)
 
@@ -213,7 +214,7 @@ func (t *tally) addInit(cs *v1.ContainerStatus, c *v1.Container, in *Input) {
 	switch {
 	case cs == nil || cs.State.Running != nil || ended == nil:
 		t.initPending = true
-	case !in.succeeded(c.Name, ended) && !willRestart(ended, c, &in.Pod.Spec):
+	case !in.initSucceeded(c.Name, ended) && !willRestart(ended, c, &in.Pod.Spec):
 		t.initFailed = true
 	}
 }
@@ -299,13 +300,14 @@ func findStatus(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus 
 // regularStarted reports whether a regular container was created in the newest sandbox, which
 // implies that the pod was initialized in it.
 func regularStarted(in *Input) bool {
-	if in.Observed == nil || len(in.Observed.Sandboxes) == 0 {
-		return false
-	}
-	newest := in.Observed.Sandboxes[0].GetId()
-	return slices.ContainsFunc(in.Observed.Containers, func(c observed.ContainerStatus) bool {
-		return c.SandboxID == newest && isRegular(in.Pod, c.Name)
+	return in.Observed != nil && slices.ContainsFunc(in.Observed.Containers, func(c observed.ContainerStatus) bool {
+		return in.inNewestSandbox(&c) && isRegular(in.Pod, c.Name)
 	})
+}
+
+// inNewestSandbox reports whether a run, which may be nil, belongs to the pod's newest sandbox.
+func (in *Input) inNewestSandbox(run *observed.ContainerStatus) bool {
+	return run != nil && len(in.Observed.Sandboxes) > 0 && run.SandboxID == in.Observed.Sandboxes[0].GetId()
 }
 
 func isRegular(pod *v1.Pod, name string) bool {

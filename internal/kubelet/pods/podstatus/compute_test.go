@@ -259,6 +259,16 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// Holdfast 0.9.0 started the regular containers after such an exit, and an upgrade must not fail their pod.
+func TestOOMKillInAPastInitContainer(t *testing.T) {
+	status := seen("a:running i:0")
+	status.Container("i").Reason = reason.OOMKilled
+	got := Compute(Input{Pod: pod(v1.RestartPolicyNever, "a", withInit("i")), Observed: status, Now: now})
+	if got.Phase != v1.PodRunning {
+		t.Errorf("got the phase %s, want Running", got.Phase)
+	}
+}
+
 func TestTransitionTimes(t *testing.T) {
 	p := pod(v1.RestartPolicyAlways, "a")
 	first := Compute(Input{Pod: p, Now: now})

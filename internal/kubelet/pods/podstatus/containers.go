@@ -283,7 +283,10 @@ func (c *containerInput) setWait(s *v1.ContainerStatus) {
 	if !ok || !c.shouldStart() {
 		return
 	}
-	if s.State.Terminated != nil {
+	if exit := s.State.Terminated; exit != nil {
+		if c.group == initContainers && !podutil.ContainerShouldRestart(*c.spec, c.Pod.Spec, exit.ExitCode) {
+			return // the API would reject the status; see waitsWithInitFailure
+		}
 		s.LastTerminationState = s.State
 	}
 	s.State = v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: wait.Reason, Message: wait.Message}}
@@ -302,8 +305,9 @@ func (c *containerInput) shouldStart() bool {
 	case observed.Running:
 		return false
 	case observed.Exited:
-		if c.group == initContainers && run.ExitCode == 0 && !podutil.IsRestartableInitContainer(c.spec) {
-			return false
+		isPlainInit := c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec)
+		if isPlainInit && run.ExitCode == 0 && c.inNewestSandbox(run) && !c.initRanOutOfMemory(c.spec.Name) {
+			return false // it has completed, and runs again only in the next sandbox
 		}
 		return podutil.ContainerShouldRestart(*c.spec, c.Pod.Spec, run.ExitCode)
 	default:
@@ -317,7 +321,7 @@ func (c *containerInput) shouldStart() bool {
 // unready.
 func (c *containerInput) setReady(s *v1.ContainerStatus) {
 	if c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) {
-		s.Ready = c.succeeded(c.spec.Name, s.State.Terminated)
+		s.Ready = c.initSucceeded(c.spec.Name, s.State.Terminated)
 		s.Started = new(s.State.Running != nil)
 		return
 	}

@@ -75,6 +75,7 @@ func (r *run) do(ctx context.Context) error {
 		restartAll: restartsAll(r.reported),
 		newSandbox: newSandbox,
 		finished:   finished(r.pod, r.reported),
+		notResized: r.notResized(),
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync

@@ -161,11 +161,13 @@ func TestInterruption(t *testing.T) {
 
 func TestRestarts(t *testing.T) {
 	runScenarios(t, map[string]scenario{
-		"a sidecar's count in a new sandbox":  {"Always: sidecar r sidecar s a", "crash:s sync replace", "Running r/1 s/2 a/1"},
-		"the count after all is lost":         {"Always: a", "crash:a sync replace sync lose kubelet", "Running a/2"},
-		"a backoff holds":                     {"Always: a", "crash:a sync crash:a", "Running"},
-		"a resize ends a backoff":             {"Always: a", "crash:a sync crash:a sync resize", "Running a/2"},
-		"init container survives an OOM kill": {"Always: init i a", "oom:i", "Running a/0"},
+		"a sidecar's count in a new sandbox": {"Always: sidecar r sidecar s a", "crash:s sync replace", "Running r/1 s/2 a/1"},
+		"the count after all is lost":        {"Always: a", "crash:a sync replace sync lose kubelet", "Running a/2"},
+		"a backoff holds":                    {"Always: a", "crash:a sync crash:a", "Running"},
+		"a resize ends a backoff":            {"Always: a", "crash:a sync crash:a sync resize", "Running a/2"},
+		"an OOM kill in an init container":   {"Always: init i a", "oom:i", "Pending i/1"},
+		"backoff after a second OOM kill":    {"Always: init i a", "oom:i sync oom:i", "Pending"},
+		"an OOM kill fails a Job's pod":      {"OnFailure: init i a", "oom:i", "Failed"},
 	})
 }
 

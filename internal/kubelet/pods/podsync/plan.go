@@ -81,7 +81,7 @@ func plan(in planInput) actions {
 	if in.restartAll {
 		return actions{resets: resets(in.pod, in.status)}
 	}
-	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes, finished: in.finished}
+	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes, finished: in.finished, notResized: in.notResized}
 	p.sandbox(in.newSandbox)
 	if p.out.createSandbox || p.out.killPod {
 		p.planNewSandbox()
@@ -109,6 +109,8 @@ type planInput struct {
 	now      time.Time
 	finished sets.Set[string] // the containers that have run and must not run again
 
+	notResized sets.Set[string] // the IDs of the containers whose resources in the spec are known to be unchanged
+
 	restartAll bool // restart all containers in the existing sandbox
 	newSandbox bool // replace the sandbox, even if it is healthy
 }
@@ -134,12 +136,13 @@ func finished(pod *v1.Pod, status *v1.PodStatus) sets.Set[string] {
 
 // A planner is the state of one call to plan. Its methods add actions to out.
 type planner struct {
-	sizes    sizes
-	pod      *v1.Pod
-	status   *observed.Status
-	probes   results
-	finished sets.Set[string]
-	out      actions
+	sizes      sizes
+	pod        *v1.Pod
+	status     *observed.Status
+	probes     results
+	finished   sets.Set[string]
+	notResized sets.Set[string]
+	out        actions
 }
 
 // sandbox decides whether the pod needs a new sandbox. It does if replace is set, or if the pod has no
@@ -383,7 +386,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 		}
 		return p.sidecar(c, last), false
 	case observed.Exited:
-		if !sidecar && last.ExitCode == 0 && !last.Interrupted {
+		if !sidecar && initCompleted(last) {
 			return true, false
 		}
 		restart = sidecar || p.restarts(c, last)
@@ -397,6 +400,12 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 	}
 	p.start(c, last, true)
 	return false, false
+}
+
+// initCompleted reports whether a run of an init container has done its work. As upstream, it has not if the OOM
+// killer has ended one of its processes, because a script may exit with 0 even then.
+func initCompleted(run *observed.ContainerStatus) bool {
+	return run.State == observed.Exited && run.ExitCode == 0 && !run.Interrupted && run.Reason != reason.OOMKilled
 }
 
 // sidecar plans a running sidecar and reports whether it counts as started.
@@ -449,7 +458,7 @@ func (p *planner) applyBackoff(s *start, backoffs backoffs, now time.Time) {
 	switch {
 	case s.previous == nil, s.previous.Interrupted:
 		return
-	case s.previous.State == observed.Exited && s.previous.ExitCode == 0 && s.init && !criconfig.IsSidecar(s.container):
+	case initCompleted(s.previous) && s.init && !criconfig.IsSidecar(s.container):
 		return // It has completed in an earlier sandbox.
 	case s.previous.State == observed.Exited:
 		s.failed = s.previous.FinishedAt

@@ -111,8 +111,13 @@ type statuses interface {
 // cgroups creates and removes pod cgroups.
 type cgroups interface {
 	// Ensure creates or updates the pod's cgroup with the pod's limits, and returns its name for
-	// the runtime.
+	// the runtime. It keeps the cgroup's memory limit while CheckMemoryLimit fails.
 	Ensure(ctx context.Context, pod *v1.Pod) (parent string, err error)
+	// CheckMemoryLimit reports whether the pod's memory limit is lower than its cgroup's. It fails if the
+	// pod's usage does not fit into that limit.
+	CheckMemoryLimit(pod *v1.Pod) (lower bool, err error)
+	// SwapUsage returns the bytes that a running container has in swap, or 0 if they are unknown.
+	SwapUsage(pod *v1.Pod, containerID string) uint64
 	// Destroy kills any remaining processes of a stopped pod and removes its cgroups.
 	Destroy(ctx context.Context, uid types.UID) error
 }

@@ -3,22 +3,26 @@ package podsync
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
+	utilerrors "k8s.io/apimachinery/pkg/util/errors"
+	"k8s.io/apimachinery/pkg/util/sets"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/kubectl/pkg/util/qos"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -61,7 +65,8 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 		return false
 	}
 	want, have := p.sizes(c, last)
-	if limitsNeedRestart(c, want, have) || memoryRequestNeedsRestart(c, last) {
+	limitsChange := limitsNeedRestart(c, want, have) && !p.notResized.Has(last.ID)
+	if limitsChange || memoryRequestNeedsRestart(c, last) {
 		p.out.restarts = true
 		return true
 	}
@@ -114,6 +119,30 @@ func (z resize) sortKey() int {
 // reported by the runtime.
 func (r *run) sizes(c *v1.Container, last *observed.ContainerStatus) (want, have *runtimeapi.LinuxContainerResources) {
 	return r.node.Resources(r.pod, c), cmp.Or(r.s.size(r.pod.UID, last.ID), last.Resources.GetLinux())
+}
+
+// notResized returns the IDs of the running containers that an earlier kubelet process has started, and that are
+// known to have their spec's resources still. If such a container's cgroup differs from its spec, the cause is a
+// setting of the node or a plugin of the runtime, to which a resize policy does not apply.
+func (r *run) notResized() sets.Set[string] {
+	ids := sets.New[string]()
+	if allocation.Differs(r.pod, allocation.FromStatus(r.pod)) {
+		return ids
+	}
+	for _, last := range r.running() {
+		if r.s.size(r.pod.UID, last.ID) != nil {
+			continue
+		}
+		reportsResources := func(s v1.ContainerStatus) bool {
+			return s.Resources != nil && strings.HasSuffix(s.ContainerID, "://"+last.ID)
+		}
+		status := &r.pod.Status
+		isReported := slices.ContainsFunc(status.ContainerStatuses, reportsResources) || slices.ContainsFunc(status.InitContainerStatuses, reportsResources)
+		if isReported || staticpod.IsStatic(r.pod) {
+			ids.Insert(last.ID)
+		}
+	}
+	return ids
 }
 
 // beginResize detects a resize in progress and records it for the next Report.
@@ -254,17 +283,25 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	return nil
 }
 
+// resizeAll resizes the containers, and then shrinks the pod's cgroup. It changes nothing if a new limit would
+// trigger the OOM killer.
 func (r *run) resizeAll(ctx context.Context, all []resize) error {
-	if err := r.checkUsage(ctx, all); err != nil {
-		return err
+	lowersPodLimit, err := r.s.cfg.Cgroups.CheckMemoryLimit(r.pod)
+	errs := []error{err}
+	for _, z := range all {
+		errs = append(errs, r.checkUsage(ctx, z))
 	}
+	if err := utilerrors.NewAggregate(errs); err != nil {
+		return fmt.Errorf("cannot decrease memory limits: %w", err)
+	}
+
 	for _, z := range all {
 		if err := r.s.cfg.Runtime.UpdateResources(ctx, z.id, z.runtimeUpdate()); err != nil {
 			return err
 		}
 		r.s.rememberSize(r.pod.UID, z.id, z.want)
 	}
-	if r.shrinkCgroup {
+	if r.shrinkCgroup || lowersPodLimit {
 		if _, err := r.s.cfg.Cgroups.Ensure(ctx, r.pod); err != nil {
 			return fmt.Errorf("limit cgroup: %w", err)
 		}
@@ -272,25 +309,40 @@ func (r *run) resizeAll(ctx context.Context, all []resize) error {
 	return nil
 }
 
-// checkUsage rejects a memory limit below the current usage, which would trigger the OOM killer.
-func (r *run) checkUsage(ctx context.Context, all []resize) error {
-	var errs []error
-	for _, z := range all {
-		limit := sizeOf(z.want).memory
-		if z.have == nil || !tighter(limit, sizeOf(z.have).memory) {
-			continue
-		}
-		usage, err := r.s.cfg.Runtime.MemoryUsage(ctx, z.id)
-		if err != nil {
-			errs = append(errs, err)
-		} else if usage >= uint64(limit) {
-			errs = append(errs, fmt.Errorf("attempting to set container %q memory limit (%d) below current usage (%d)", z.name, limit, usage))
-		}
-	}
-	if len(errs) == 0 {
+// checkUsage returns an error if a container's usage does not fit into its new limits. If its present limit is
+// unknown, every limit counts as lower.
+func (r *run) checkUsage(ctx context.Context, z resize) error {
+	limit := sizeOf(z.want).memory
+	if limit == 0 {
 		return nil
 	}
-	return fmt.Errorf("cannot decrease memory limits: %w", errors.Join(errs...))
+	excessSwap := r.excessSwap(z)
+	if excessSwap == 0 && !tighter(limit, sizeOf(z.have).memory) {
+		return nil
+	}
+
+	usage, err := r.s.cfg.Runtime.MemoryUsage(ctx, z.id)
+	switch {
+	case err != nil:
+		return err
+	case usage+excessSwap < uint64(limit):
+		return nil
+	case excessSwap == 0:
+		return fmt.Errorf("attempting to set container %q memory limit (%d) below current usage (%d)", z.name, limit, usage)
+	default:
+		return fmt.Errorf("container %q would need more memory (%d) than its limit (%d) with the swap limit of its new memory request", z.name, usage+excessSwap, limit)
+	}
+}
+
+// excessSwap returns the bytes that a container has in swap beyond its new swap limit. Once the container has
+// read these bytes, they stay in memory.
+func (r *run) excessSwap(z resize) uint64 {
+	limit, err := strconv.ParseUint(z.want.GetUnified()[criconfig.SwapMax], 10, 64)
+	if err != nil {
+		return 0 // the resize sets no swap limit
+	}
+	usage := r.s.cfg.Cgroups.SwapUsage(r.pod, z.id)
+	return usage - min(usage, limit)
 }
 
 // endResize records the resize's progress for the next Report and reports whether it has changed.

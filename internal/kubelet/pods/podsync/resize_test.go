@@ -14,7 +14,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const mib = 1 << 20
@@ -225,6 +227,100 @@ func TestResize(t *testing.T) {
 	w.mu.Unlock()
 	if got := w.newest("main").ID; got != id {
 		t.Errorf("container %s became %s", id, got)
+	}
+}
+
+// A pod can use more memory than its containers, for example for an emptyDir.
+func TestResizeWaitsForThePodsUsage(t *testing.T) {
+	for name, test := range map[string]struct {
+		prepare func(*world)
+		resize  func(*world)
+	}{
+		"a container's limit": {func(*world) {}, func(w *world) { w.size("32Mi") }},
+		"a crashed container's limit": {
+			func(w *world) { testkit.Must(t, w.fake.Exit(w.newest("main").ID, 1)) }, func(w *world) { w.size("32Mi") },
+		},
+		"only the pod's limit": {func(*world) {}, func(w *world) {
+			w.size("64Mi")
+			w.pod.Spec.Resources = &v1.ResourceRequirements{Limits: w.main().Resources.Limits}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, nil)
+			w.size("64Mi")
+			w.mustSync()
+			test.prepare(w)
+
+			test.resize(w)
+			w.lowersPodLimit, w.podLimitErr = true, errors.New("in use")
+			w.mustSync()
+			w.wantRunning("main")
+			w.wantProgress(&allocation.Progress{Error: "cannot decrease memory limits: in use", Generation: 2})
+			w.wantRetry(w.cfg.ResizeRetry)
+			if calls := w.fake.Calls("UpdateContainerResources"); len(calls) != 0 {
+				t.Errorf("%d updates, want none", len(calls))
+			}
+			if n := countPrefix(w.eventsSoFar(), "Normal ResizeCompleted "); n != 0 {
+				t.Error("the resize was reported as completed")
+			}
+
+			w.podLimitErr, w.log = nil, nil
+			w.mustSync()
+			w.wantProgress(nil)
+			limit := "cgroup " + w.main().Resources.Limits.Memory().String()
+			if len(w.log) != 2 || w.log[1] != limit {
+				t.Errorf("got the calls %q, want %q after the check of the usage", w.log, limit)
+			}
+		})
+	}
+}
+
+func TestResizeChecksUsageOfAnUnknownSize(t *testing.T) {
+	w := newWorld(t, nil)
+	w.fake.SetProgram("main", crifake.Program{Memory: 50 * mib})
+	w.size("64Mi")
+	w.mustSync()
+
+	w.Syncer = New(w.cfg)
+	w.size("32Mi")
+	status := w.inspect()
+	status.Containers[0].Resources = nil // a runtime need not report them
+	_, err := w.SyncPod(t.Context(), w.pod, nil, status)
+	testkit.Must(t, err)
+	w.wantMemory(64)
+}
+
+// A new kubelet process restarts a container for a resize, but not for another setting of the node.
+func TestResizePolicyAppliesOnlyToResizes(t *testing.T) {
+	cpu := func(amount string) v1.ResourceRequirements {
+		return v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceCPU: resource.MustParse(amount)}}
+	}
+	for name, test := range map[string]struct {
+		limit string
+		want  string
+	}{
+		"the quota is disabled": {"1", "Running a/0"},
+		"and the pod resized":   {"2", "Running a/1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestNode(t, "Always: a")
+			s.main().Resources = cpu("1")
+			s.main().ResizePolicy = []v1.ContainerResizePolicy{{ResourceName: v1.ResourceCPU, RestartPolicy: v1.RestartContainer}}
+			s.do("sync")
+
+			node := s.cfg.Node()
+			node.NoCPUQuota = true
+			s.cfg.Node = func() *criconfig.Node { return node }
+			s.do("kubelet")
+			s.main().Resources = cpu(test.limit)
+			s.do("sync")
+			if got := s.result(); got != test.want {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+			if quota := s.newest("a").Resources.GetLinux().GetCpuQuota(); quota > 0 {
+				t.Errorf("the container has kept its quota of %d", quota)
+			}
+		})
 	}
 }
 

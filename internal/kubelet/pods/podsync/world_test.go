@@ -45,6 +45,9 @@ type world struct {
 
 	mu                 sync.Mutex // guards the fields below
 	log                []string   // calls to volumes and cgroups, in order
+	lowersPodLimit     bool       // the results of CheckMemoryLimit
+	podLimitErr        error
+	swap               uint64 // each container's bytes in swap
 	waits              map[string]reason.Wait
 	phase              v1.PodPhase
 	why                string // reason and message of the phase
@@ -188,6 +191,12 @@ func (c *worldCgroups) Ensure(_ context.Context, pod *v1.Pod) (string, error) {
 	}
 	return "/kubepods/pod" + string(pod.UID), nil
 }
+
+func (c *worldCgroups) CheckMemoryLimit(*v1.Pod) (bool, error) {
+	return c.lowersPodLimit, c.podLimitErr
+}
+
+func (c *worldCgroups) SwapUsage(*v1.Pod, string) uint64 { return c.swap }
 
 func (c *worldCgroups) Destroy(context.Context, types.UID) error {
 	(*world)(c).recordFailure("remove cgroup")
