@@ -53,7 +53,8 @@ func sized(version, memory string, change func(*v1.Pod)) *v1.Pod {
 }
 
 func memoryOf(memory string) v1.ResourceRequirements {
-	return v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceMemory: resource.MustParse(memory)}}
+	list := v1.ResourceList{v1.ResourceMemory: resource.MustParse(memory)}
+	return v1.ResourceRequirements{Requests: list, Limits: list}
 }
 
 func (w *world) wantMemory(want string) {
@@ -119,7 +120,7 @@ func wantsMemory(version, memory string, generation int64) *v1.Pod {
 // for as long as it is deferred.
 func TestResize(t *testing.T) {
 	resources := func(memory string, generation int) string {
-		return fmt.Sprintf(`{"containers":[{"name":"c","resources":{"limits":{"memory":%q}}}],"generation":%d`, memory, generation)
+		return fmt.Sprintf(`{"containers":[{"name":"c","resources":{"limits":{"memory":%q},"requests":{"memory":%[1]q}}}],"generation":%d`, memory, generation)
 	}
 	started := func(memory string, generation int) string {
 		return "Normal ResizeStarted Pod resize started: " + resources(memory, generation) + "}"
@@ -249,7 +250,7 @@ func TestResizeOrder(t *testing.T) {
 }
 
 // TestResizeBeforeARestart checks that a new kubelet keeps the previous allocation until the resize
-// is admitted, and starts a pod that is not running with the desired resources.
+// is admitted, also for a pod that does not run.
 func TestResizeBeforeARestart(t *testing.T) {
 	resized := func() *v1.Pod {
 		return sized("2", "1Gi", func(p *v1.Pod) {
@@ -269,8 +270,20 @@ func TestResizeBeforeARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("a", "db", observed.Exited))
 		w.Deliver(t.Context(), "api", []*v1.Pod{resized()})
+		w.wantMemory("64Mi")
 		w.Deliver(t.Context(), "file", nil)
 		w.wantMemory("1Gi")
+	})
+}
+
+// A pod may have been shrunk because its host has come back with less memory.
+func TestShrinkBeforeAReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, has("a", "db", observed.Exited))
+		w.Deliver(t.Context(), "api", []*v1.Pod{sized("2", "64Mi", func(p *v1.Pod) {
+			p.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", Resources: new(memoryOf("1Gi"))}}
+		})})
+		w.wantMemory("64Mi")
 		w.wantEvents()
 	})
 }

@@ -85,13 +85,17 @@ func (l *Loop) forgetResize(p *v1.Pod) {
 }
 
 // adoptAllocations restores allocations from the status that a previous kubelet process reported. A pod that
-// does not run, as after a reboot, starts with the desired resources, unless they are known not to fit.
+// does not run, as after a reboot, starts with the desired resources only if they need no more capacity. Otherwise
+// its admission, or that of a younger pod, could fail for good where a resize would only wait.
 func (l *Loop) adoptAllocations(pods []*v1.Pod, running sets.Set[types.UID]) {
 	for _, p := range pods {
+		if staticpod.IsStatic(p) || l.pods[p.UID] != nil {
+			continue
+		}
+		recorded := allocation.FromStatus(p)
 		_, pending := podutil.GetPodCondition(&p.Status, v1.PodResizePending)
-		keepsAllocation := running.Has(p.UID) || pending != nil
-		if keepsAllocation && !staticpod.IsStatic(p) && l.pods[p.UID] == nil {
-			l.setPod(allocation.Preserve(p, allocation.FromStatus(p)))
+		if running.Has(p.UID) || pending != nil || allocation.Grows(p, recorded) {
+			l.setPod(allocation.Preserve(p, recorded))
 		}
 	}
 }
