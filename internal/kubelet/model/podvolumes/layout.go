@@ -65,7 +65,8 @@ func (l Layout) Formatting(pv string) string {
 // SubPaths returns the directory of a pod's subPath bind mounts.
 func (l Layout) SubPaths(uid types.UID) string { return filepath.Join(l.Pod(uid), "volume-subpaths") }
 
-// SubPath returns the bind mount target for a container's index-th volume mount.
-func (l Layout) SubPath(uid types.UID, volume, container string, index int) string {
-	return filepath.Join(l.SubPaths(uid), volume, container, strconv.Itoa(index))
+// SubPath returns the target of a subPath's bind mount. For a claim the path has the name of the PersistentVolume,
+// because the upstream kubelet unmounts no other. Holdfast 0.9.0 and older used the name in the pod's spec.
+func (l Layout) SubPath(s SubPath) string {
+	return filepath.Join(l.SubPaths(s.PodUID), s.VolumeDir, s.Container, strconv.Itoa(s.Index))
 }

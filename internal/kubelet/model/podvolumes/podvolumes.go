@@ -195,6 +195,7 @@ type Device struct {
 type SubPath struct {
 	PodUID     types.UID
 	Volume     string // name in the pod's spec
+	VolumeDir  string // the volume's [ID.Dir]
 	VolumePath string // host path of the volume
 	Path       string // relative to the volume
 	Container  string

@@ -121,7 +121,7 @@ func (d *disk) Grow(_ context.Context, v *podvolumes.Volume) error {
 func (d *disk) BindSubPath(_ context.Context, s podvolumes.SubPath) (string, error) {
 	end, err := d.begin("bindSubPath", s.PodUID, s.Path)
 	defer end()
-	p := fmt.Sprintf("/pods/%s/parts/%s/%s/%d", s.PodUID, s.Volume, s.Container, s.Index)
+	p := fmt.Sprintf("/pods/%s/parts/%s/%s/%d", s.PodUID, s.VolumeDir, s.Container, s.Index)
 	d.parts[p] = err == nil
 	return p, err
 }

@@ -514,3 +514,13 @@ func TestRandom(t *testing.T) {
 		}
 	})
 }
+
+func TestSubPathIsNamedAfterThePersistentVolume(t *testing.T) {
+	run(t, newDisk(), func(t *testing.T, w *world) {
+		w.mount(podOf("a", claim("disk")))
+		got, err := w.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "disk", Path: "x"})
+		if want := "/pods/a/parts/pv/app/0"; err != nil || got != want {
+			t.Errorf("SubPath = %q, %v; want %q", got, err, want)
+		}
+	})
+}

@@ -297,13 +297,14 @@ func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 // SubPath bind mounts a subPath of a mounted volume for one volume mount of a container, and
 // returns its host path. The mount lasts until the pod's volumes are unmounted. If ctx is done
 // first, the binding continues and a later call for the same subPath joins it. The Manager fills in
-// spec's VolumePath, ReadOnly, Source and Content.
+// spec's VolumeDir, VolumePath, ReadOnly, Source and Content.
 func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string, error) {
 	m.mu.Lock()
 	st := m.mu.pods[spec.PodUID]
 	if st != nil && st.intent == intentMount {
 		id := st.names[spec.Volume]
 		have := st.volumes[id]
+		spec.VolumeDir = id.Dir
 		spec.VolumePath = have.path
 		spec.ReadOnly = have.readOnly
 		spec.Source = have.source

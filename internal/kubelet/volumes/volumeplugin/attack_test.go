@@ -137,7 +137,7 @@ func TestAttackSubPath(t *testing.T) {
 	stop := attack(t, path)
 	bound := 0
 	for i := range rounds {
-		s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: []string{"a", "a/f", "a/sub/deep", "l/sub/f"}[i%4], Container: "app"}
+		s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: []string{"a", "a/f", "a/sub/deep", "l/sub/f"}[i%4], Container: "app"}
 		target, err := h.BindSubPath(t.Context(), s)
 		if err == nil {
 			bound++
@@ -164,7 +164,7 @@ func TestAttackSubPathMade(t *testing.T) {
 	out.plant(t, path)
 	stop := attack(t, path)
 	for i := range rounds {
-		s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: filepath.Join("a/sub/new", string(rune('a'+i%26)), "er"), Container: "app"}
+		s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: filepath.Join("a/sub/new", string(rune('a'+i%26)), "er"), Container: "app"}
 		if _, err := h.BindSubPath(t.Context(), s); err == nil {
 			testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 		}

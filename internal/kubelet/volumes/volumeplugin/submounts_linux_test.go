@@ -49,7 +49,7 @@ func TestTearDownLeft(t *testing.T) {
 			h, v := made(t)
 			share(t, string(h.layout))
 			path := setUp(t, h, v)
-			part, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "sub", Container: "app"})
+			part, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: "sub", Container: "app"})
 			testkit.Must(t, err)
 
 			// A host directory with a submount.

@@ -33,7 +33,7 @@ func (h *Host) BindSubPath(ctx context.Context, s SubPath) (string, error) {
 }
 
 func (h *Host) bindSubPath(s SubPath) (string, error) {
-	if err := checkNames(string(s.PodUID), s.Volume, s.Container); err != nil {
+	if err := checkNames(string(s.PodUID), s.VolumeDir, s.Container); err != nil {
 		return "", err
 	}
 	if err := checkSubPath(s.Path); err != nil {
@@ -141,7 +141,7 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 	if err := unix.Fstat(fd, &source); err != nil {
 		return "", err
 	}
-	target := h.layout.SubPath(s.PodUID, s.Volume, s.Container, s.Index)
+	target := h.layout.SubPath(s)
 	isMount, err := mounted(target)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !stale(err) {
 		return "", err
@@ -169,7 +169,7 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 // of an optional ConfigMap. Upstream creates that directory inside the volume, where it blocks the
 // key from appearing later.
 func (h *Host) emptySubPath(s SubPath) (string, error) {
-	target := h.layout.SubPath(s.PodUID, s.Volume, s.Container, s.Index)
+	target := h.layout.SubPath(s)
 	if isMount, err := mounted(target); err == nil && isMount {
 		if err := detach(target); err != nil {
 			return "", err
@@ -288,7 +288,7 @@ func (h *Host) CleanSubPaths(ctx context.Context, uid types.UID) error {
 		return err
 	}
 	top := h.layout.SubPaths(uid)
-	// The layout is volume/container/index, and the pod cannot write to it.
+	// The layout is volume/container/index, whichever name the volume has there, and the pod cannot write to it.
 	targets, err := filepath.Glob(filepath.Join(globQuote(top), "*", "*", "*"))
 	if err != nil {
 		return err

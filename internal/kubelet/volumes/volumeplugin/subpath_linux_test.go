@@ -74,7 +74,7 @@ func TestBindSubPath(t *testing.T) {
 			if tt.prepare != nil {
 				tt.prepare(t, path)
 			}
-			s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: tt.path, Container: "app", Index: 2}
+			s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: tt.path, Container: "app", Index: 2}
 			target, err := h.BindSubPath(t.Context(), s)
 			if tt.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.wantErr) {
@@ -122,7 +122,7 @@ func TestBindSubPath(t *testing.T) {
 func TestBindSubPathReadOnly(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
-	s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "new", Container: "app", ReadOnly: true}
+	s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: "new", Container: "app", ReadOnly: true}
 	if target, err := h.BindSubPath(t.Context(), s); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %s, %v, want that it is not there", target, err)
 	}
@@ -136,7 +136,7 @@ func TestBindSubPathReadOnlyClaim(t *testing.T) {
 	h := newHost(t)
 	v := volume(podvolumes.Local)
 	v.Dir, v.HostPath, v.ReadOnly = "pv-1", t.TempDir(), true
-	s := SubPath{PodUID: uid, Volume: "data", VolumePath: setUp(t, h, v), Path: "new/er", Container: "app", ReadOnly: true}
+	s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: setUp(t, h, v), Path: "new/er", Container: "app", ReadOnly: true}
 
 	s.Source = t.TempDir() // the PersistentVolume's path leads elsewhere by now
 	if _, err := h.BindSubPath(t.Context(), s); err == nil || exists(filepath.Join(s.Source, "new")) {
@@ -162,7 +162,7 @@ func TestBindSubPathGroup(t *testing.T) {
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
 	testkit.Must(t, os.Chown(path, -1, 4711))
 	testkit.Must(t, os.Chmod(path, 0o770|fs.ModeSetgid))
-	_, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "new/er", Container: "app"})
+	_, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: "new/er", Container: "app"})
 	testkit.Must(t, err)
 	for _, dir := range []string{"new", "new/er"} {
 		info, err := os.Stat(filepath.Join(path, dir))
@@ -180,7 +180,7 @@ func TestBindSubPathExchanged(t *testing.T) {
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
 	testkit.Must(t, os.Mkdir(filepath.Join(path, "a"), 0o755))
 	write(t, filepath.Join(path, "a/f"), "inside")
-	s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "a", Container: "app"}
+	s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: "a", Container: "app"}
 	target, err := h.BindSubPath(t.Context(), s)
 	testkit.Must(t, err)
 	testkit.Must(t, os.Rename(filepath.Join(path, "a"), filepath.Join(path, "b")))
@@ -200,7 +200,7 @@ func TestBindSubPathContent(t *testing.T) {
 	v := volume(podvolumes.Secret)
 	v.Files = files("old")
 	path := setUp(t, h, v)
-	s := SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "key", Container: "app", Content: true}
+	s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: path, Path: "key", Container: "app", Content: true}
 	target, err := h.BindSubPath(t.Context(), s)
 	testkit.Must(t, err)
 	v.Files = files("new")
@@ -222,4 +222,30 @@ func TestBindSubPathContent(t *testing.T) {
 	}
 	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
 	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+}
+
+// A claim's subPath is mounted under the name of its PersistentVolume. A mount that Holdfast 0.9.0 made under the
+// name of the pod's volume lasts as long as the pod.
+func TestSubPathOfAClaim(t *testing.T) {
+	h := newHost(t)
+	s := SubPath{PodUID: uid, Volume: "data", VolumeDir: "data", VolumePath: setUp(t, h, volume(podvolumes.EmptyDir)), Path: "a", Container: "app", Index: 1}
+	old, err := h.BindSubPath(t.Context(), s)
+	testkit.Must(t, err)
+	write(t, filepath.Join(old, "f"), "kept")
+
+	s.VolumeDir = "pv-1"
+	target, err := h.BindSubPath(t.Context(), s)
+	if want := filepath.Join(h.layout.Pod(uid), "volume-subpaths/pv-1/app/1"); err != nil || target != want {
+		t.Fatalf("BindSubPath = %q, %v; want %q", target, err, want)
+	}
+	for _, dir := range []string{old, target} {
+		if got := content(t, filepath.Join(dir, "f")); got != "kept" {
+			t.Errorf("f in %s = %q", dir, got)
+		}
+	}
+
+	testkit.Must(t, h.CleanSubPaths(t.Context(), uid))
+	if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
+		t.Errorf("still mounted: %v", left)
+	}
 }
