@@ -221,10 +221,13 @@ type Config struct {
 	// VolumeStatsPeriod is the interval between measurements of a volume. Default: 1m; a negative
 	// value disables them.
 	VolumeStatsPeriod time.Duration
+	// CSIVolumeCondition reports the volume conditions that drivers of earlier CSI versions send with their stats.
+	CSIVolumeCondition bool
 
 	// Containers.
 
-	// SyncFrequency is the interval between syncs of a pod that does not change. Default: 1m.
+	// SyncFrequency is the interval between syncs of a pod that does not change. Up to a minute, it is also the
+	// interval between refreshes of the pod's volumes. Default: 1m.
 	SyncFrequency time.Duration
 	// MaxRestartPeriod is the maximum crash loop backoff. Default: 5m.
 	MaxRestartPeriod time.Duration

@@ -47,6 +47,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.ImagePulls = imagePulls(k)
 	c.MaxRestartPeriod = k.CrashLoopBackOff.MaxContainerRestartPeriod.Duration
 	c.VolumeStatsPeriod = k.VolumeStatsAggPeriod.Duration
+	c.CSIVolumeCondition = k.FeatureGates[kubeletconfig.GateVolumeHealth]
 	c.SyncFrequency = k.SyncFrequency.Duration
 	c.KubeletCgroup = k.KubeletCgroups
 	c.SystemCgroup = k.SystemCgroups

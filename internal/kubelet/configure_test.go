@@ -54,3 +54,14 @@ func TestConfigurePulls(t *testing.T) {
 		})
 	}
 }
+
+func TestConfigureVolumeHealth(t *testing.T) {
+	for _, gates := range []map[string]bool{nil, {"CSIVolumeHealth": true}} {
+		k := defaults.Default()
+		k.FeatureGates = gates
+		var c Config
+		if err := c.Configure(&k); err != nil || c.CSIVolumeCondition != (gates != nil) {
+			t.Errorf("with the gates %v: got %t, %v", gates, c.CSIVolumeCondition, err)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package kubelet
 import (
 	"context"
 	"path/filepath"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -47,6 +48,8 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Changed:  driversChanged.publish,
 		Metrics:  e.Metrics,
 		Log:      e.logger("csi"),
+
+		VolumeCondition: e.CSIVolumeCondition,
 	})
 	csiNode := csinode.New(csinode.Config{
 		Node:       e.NodeName,
@@ -98,6 +101,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		StoresLabels: volumeplugin.StoresLabels,
 		Reported:     e.nodeInfo.VolumeInUse,
 		InUseChanged: e.nodeState.Trigger,
+		Period:       min(e.SyncFrequency, time.Minute), // a longer period could let tokens expire
 		Metrics:      e.Metrics,
 		Log:          e.logger("volumemanager"),
 	})

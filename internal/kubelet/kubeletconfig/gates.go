@@ -17,9 +17,13 @@ import (
 // upstreamVersion is the Kubernetes version whose configuration this package reads.
 const upstreamVersion = "1.37"
 
-// gatePullRecords is the only gate that has an effect. Setting it to false sets
-// imagePullCredentialsVerificationPolicy to NeverVerify.
-const gatePullRecords = "KubeletEnsureSecretPulledImages"
+// The only gates that have an effect.
+const (
+	// gatePullRecords, if false, sets imagePullCredentialsVerificationPolicy to NeverVerify.
+	gatePullRecords = "KubeletEnsureSecretPulledImages"
+	// GateVolumeHealth, if true, reports the volume conditions of drivers for earlier CSI versions.
+	GateVolumeHealth = "CSIVolumeHealth"
+)
 
 // missingFeatures are the gates, off by default, of features that pods would rely on and that
 // Holdfast lacks.
@@ -62,8 +66,8 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, reportUnknown rep
 			warn(field, noEffect+"Kubernetes has removed it")
 		case !ok:
 			reportUnknown(field, "is not a feature gate of Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
-		case on == gate.Default && name != "AllBeta", name == gatePullRecords:
-			// The gate has its default, or is the one that Holdfast implements. AllBeta stands for other
+		case on == gate.Default && name != "AllBeta", name == gatePullRecords, name == GateVolumeHealth:
+			// The gate has its default, or Holdfast implements it. AllBeta stands for other
 			// gates, so its own default says nothing.
 		case gate.LockToDefault:
 			reject(field, "is locked to %t in Kubernetes %s: remove it", gate.Default, upstreamVersion)

@@ -31,6 +31,7 @@ func TestWarnings(t *testing.T) {
 
 		"evictionMinimumReclaim: {nodefs.available: 1%}": "",
 		"--maximum-dead-containers=-1":                   "",
+		"featureGates: {CSIVolumeHealth: true}":          "",
 		"syncFrequency: 30s":                             "",
 		"featureGates: {LoggingBetaOptions: true}":       "",
 		"logging: {flushFrequency: 5000000000}":          "",

@@ -33,6 +33,7 @@ const pageGates = `
 |---|---|
 | at its default | accepted |
 | ` + "`%s: false`" + ` | sets ` + "`imagePullCredentialsVerificationPolicy: NeverVerify`" + ` |
+| ` + "`%s: true`" + ` | also reports the ` + "`VolumeCondition`" + ` in the stats of older CSI drivers |
 | changed although Kubernetes has locked it, or off while a field configures its feature | rejected, as upstream |
 | on: %s | rejected: pods would rely on a missing feature |
 | removed from Kubernetes: %s | a warning |
@@ -86,7 +87,7 @@ func TestPage(t *testing.T) {
 		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, unusedFlags[name].reason)
 	}
 	code := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
-	fmt.Fprintf(&b, pageGates, gatePullRecords, code(missingFeatures), code(removedGates))
+	fmt.Fprintf(&b, pageGates, gatePullRecords, GateVolumeHealth, code(missingFeatures), code(removedGates))
 
 	path := filepath.Join("..", "..", "..", "docs", "reference", "kubelet-configuration.md")
 	if *update {

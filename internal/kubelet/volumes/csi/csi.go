@@ -64,6 +64,10 @@ type Config struct {
 
 	Metrics prometheus.Registerer // optional
 
+	// VolumeCondition makes Measure report the condition that earlier CSI versions had in a volume's stats. Some
+	// drivers call working volumes abnormal there. The health of NodeGetVolumeHealth is always reported.
+	VolumeCondition bool
+
 	// Timeout limits each call to a driver. Default 2m, as upstream.
 	Timeout time.Duration
 }

@@ -38,7 +38,9 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		resp, err := c.NodeGetVolumeStats(ctx, &spec.NodeGetVolumeStatsRequest{
 			VolumeId: r.Handle, VolumePath: h.layout.target(uid, id), StagingTargetPath: h.stagingPath(d, r, id),
 		})
-		usage.Abnormal = condition(resp.ProtoReflect().GetUnknown())
+		if h.cfg.VolumeCondition {
+			usage.Abnormal = condition(resp.ProtoReflect().GetUnknown())
+		}
 		for _, u := range resp.GetUsage() {
 			switch u.GetUnit() {
 			case spec.VolumeUsage_BYTES:

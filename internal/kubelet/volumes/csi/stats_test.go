@@ -157,6 +157,8 @@ func TestHealth(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := start(t, tt.driver)
+			w.volumeCondition = true
+			w.restart()
 			w.driver.Ail(tt.old, tt.health...)
 			usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv")))
 			if err != nil {
@@ -171,5 +173,14 @@ func TestHealth(t *testing.T) {
 	w.driver.Fail("NodeGetVolumeHealth", 1, errTrouble)
 	if usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv"))); err != nil || usage.UsedBytes == nil || usage.Abnormal != nil {
 		t.Errorf("a driver that cannot tell loses the stats: %+v, %v", usage, err)
+	}
+}
+
+func TestVolumeConditionIsIgnoredByDefault(t *testing.T) {
+	w := start(t, nil)
+	w.driver.Ail(new("a false alarm"))
+	usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv")))
+	if err != nil || usage.UsedBytes == nil || usage.Abnormal != nil {
+		t.Errorf("got %+v, %v; want stats without a condition", usage, err)
 	}
 }

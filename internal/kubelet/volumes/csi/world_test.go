@@ -104,6 +104,8 @@ type world struct {
 	groupErr error
 	metrics  prometheus.Registerer
 	changed  int // number of calls of Config.Changed
+
+	volumeCondition bool // takes effect at the next restart
 }
 
 // start creates a node with one driver that does not require attachment.
@@ -130,8 +132,9 @@ func (w *world) restart() {
 	w.t.Helper()
 	w.host = csi.New(csi.Config{
 		Dir: w.dir, Node: "n1", Objects: w.api, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Metrics: w.metrics,
-		Changed: func() { w.changed++ },
-		Unmap:   volumeplugin.New(volumeplugin.Config{Dir: w.dir, Log: slog.New(slog.DiscardHandler)}).Unmap,
+		VolumeCondition: w.volumeCondition,
+		Changed:         func() { w.changed++ },
+		Unmap:           volumeplugin.New(volumeplugin.Config{Dir: w.dir, Log: slog.New(slog.DiscardHandler)}).Unmap,
 		SetGroup: func(_ context.Context, path string, v *podvolumes.Volume) error {
 			if w.groupErr != nil {
 				return w.groupErr
