@@ -230,6 +230,7 @@ func newSyncer(e *env, objects *objectGroup, cfg podsync.Config) *podsync.Syncer
 // depends on. It creates the directory of seccomp profiles, at upstream's path.
 func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error) {
 	fixed := criconfig.Node{
+		ExternalCloud:        e.Node.Registration.ExternalCloud,
 		CgroupV2:             resources.cgroups.V2(),
 		SingleProcessOOMKill: e.SingleProcessOOMKill != nil && *e.SingleProcessOOMKill,
 		LimitedSwap:          e.LimitedSwap && resources.cgroups.LimitsSwap(),

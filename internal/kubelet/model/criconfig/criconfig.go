@@ -18,6 +18,9 @@ import (
 type Node struct {
 	Name string
 	IPs  []string // primary first; status.hostIP fails if empty
+	// ExternalCloud is set if a cloud controller assigns the node's addresses. That controller may be a pod on the
+	// host's network, so such a pod does not wait for its own address.
+	ExternalCloud bool
 
 	// Allocatable is the value of a resourceFieldRef to a limit that the container does not set.
 	Allocatable v1.ResourceList

@@ -164,15 +164,16 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 }
 
 func (n *Node) field(pod *v1.Pod, ref *v1.ObjectFieldSelector, podIPs []string) (string, error) {
+	if len(n.IPs) == 0 && n.needsAddress(pod, ref.FieldPath) {
+		return "", fmt.Errorf("field %s: the node has no address", ref.FieldPath)
+	}
+
 	switch ref.FieldPath {
 	case "spec.nodeName", "spec.host": // the API still accepts the old name
 		return pod.Spec.NodeName, nil
 	case "spec.serviceAccountName":
 		return pod.Spec.ServiceAccountName, nil
 	case "status.hostIP":
-		if len(n.IPs) == 0 {
-			return "", fmt.Errorf("field %s: the node has no address", ref.FieldPath)
-		}
 		return n.IPs[0], nil
 	case "status.hostIPs":
 		return strings.Join(n.IPs, ","), nil
@@ -185,6 +186,19 @@ func (n *Node) field(pod *v1.Pod, ref *v1.ObjectFieldSelector, podIPs []string) 
 		return strings.Join(podIPs, ","), nil
 	default:
 		return fieldpath.ExtractFieldPathAsString(pod, ref.FieldPath)
+	}
+}
+
+// needsAddress reports whether a container that refers to a field must wait for the node's address. A
+// variable that starts empty would stay empty.
+func (n *Node) needsAddress(pod *v1.Pod, field string) bool {
+	switch field {
+	case "status.hostIP", "status.hostIPs":
+		return true
+	case "status.podIP", "status.podIPs":
+		return pod.Spec.HostNetwork && !n.ExternalCloud
+	default:
+		return false
 	}
 }
 

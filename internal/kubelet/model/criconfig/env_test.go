@@ -325,6 +325,28 @@ func TestEnvOfTheAPIClusterIP(t *testing.T) {
 	}
 }
 
+func TestEnvWaitsForTheNodesAddress(t *testing.T) {
+	for _, test := range []struct {
+		field                      string
+		hostNetwork, externalCloud bool
+		wantErr                    bool
+	}{
+		{field: "status.hostIP", wantErr: true},
+		{field: "status.hostIPs", wantErr: true},
+		{field: "status.podIP"},
+		{field: "status.podIP", hostNetwork: true, wantErr: true},
+		{field: "status.podIPs", hostNetwork: true, wantErr: true},
+		{field: "status.podIP", hostNetwork: true, externalCloud: true},
+	} {
+		node := Node{ExternalCloud: test.externalCloud}
+		pod := &v1.Pod{Spec: v1.PodSpec{HostNetwork: test.hostNetwork}}
+		c := &v1.Container{Env: []v1.EnvVar{{Name: "IP", ValueFrom: &v1.EnvVarSource{FieldRef: &v1.ObjectFieldSelector{FieldPath: test.field}}}}}
+		if _, err := node.Env(pod, c, EnvSources{}); (err != nil) != test.wantErr {
+			t.Errorf("%+v: got the error %v", test, err)
+		}
+	}
+}
+
 func TestWhichServiceIsTheAPIServer(t *testing.T) {
 	theirs := service("default", "kubernetes", "10.96.0.1", v1.ServicePort{Name: "https", Port: 443})
 	tests := []struct {
