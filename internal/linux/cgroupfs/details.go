@@ -165,6 +165,9 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 		d.OOMKills = values[0]
 		d.LimitHits = values[1]
 		d.HighHits = values[2]
+	} else if group == "/" {
+		// The root cgroup has no memory.events. The host's counter includes all cgroups, as that file would.
+		d.OOMKills = s.stat(s.file(t.proc, "", "vmstat"), oomKillNames)[0]
 	}
 	d.TaskLimit = s.number(dir, group, "pids.max")
 	d.Devices = parseV2IO(s.file(dir, group, "io.stat"), d.Devices)

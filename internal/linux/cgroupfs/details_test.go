@@ -66,6 +66,15 @@ func TestReadDetails(t *testing.T) {
 	}
 }
 
+func TestOOMKillsOfTheRootCgroup(t *testing.T) {
+	tree := fake(t, true, []string{""}, map[string]string{"/cpu.stat": "user_usec 1\n", "proc/vmstat": "pgfault 9\noom_kill 3\n"})
+	tree.proc = tree.pressure
+	var got Details
+	if err := tree.ReadDetails("/", &got); err != nil || got.OOMKills != known(3) {
+		t.Errorf("got %v, %v; want 3", got.OOMKills, err)
+	}
+}
+
 func FuzzParseIO(f *testing.F) {
 	f.Add([]byte("8:0 Read 4096\nTotal 1\n"))
 	f.Add([]byte("8:0 rbytes=1 wbytes=x =\n4294967296:1 rbytes=1\n"))

@@ -162,7 +162,7 @@ func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine, s
 			})
 		}
 		if g.ID == "/" {
-			c.completeRoot(g, machine)
+			c.completeRoot(g, machine, last.Summary.Node.Swap)
 		}
 		all = append(all, *g)
 	}
@@ -192,9 +192,20 @@ func (c *Collector) readGroup(g *cadvisormetrics.Group, names map[uint64]string)
 	return true
 }
 
-// completeRoot gives the root cgroup the host's capacity as its limits, as cAdvisor does. It also
-// replaces the cgroup's I/O counters with those of the disks, which are more detailed.
-func (c *Collector) completeRoot(g *cadvisormetrics.Group, machine *cadvisormetrics.Machine) {
+// completeRoot gives the root cgroup the values for which it has no files, as cAdvisor does: the host's capacity
+// and swap usage, and the number of the processes that are in no other cgroup. It also replaces the cgroup's I/O
+// counters with those of the disks, which are more detailed.
+func (c *Collector) completeRoot(g *cadvisormetrics.Group, machine *cadvisormetrics.Machine, swap *statsapi.SwapStats) {
+	if !g.Reading.Swap.Known && swap != nil && swap.SwapUsageBytes != nil {
+		g.Reading.Swap = cgroupfs.Value{N: *swap.SwapUsageBytes, Known: true}
+	}
+	if processes, err := c.cfg.Groups.Processes(g.ID); err == nil {
+		g.Processes = cgroupfs.Value{N: uint64(len(processes)), Known: true}
+	}
+	if !g.Reading.Tasks.Known {
+		g.Reading.Tasks = g.Processes
+	}
+
 	if machine != nil {
 		g.Reading.MemoryLimit = cgroupfs.Value{N: uint64(machine.MemoryBytes), Known: true}
 		g.Reading.SwapLimit = cgroupfs.Value{N: uint64(machine.SwapBytes), Known: true}

@@ -241,6 +241,7 @@ func TestCadvisor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		w.broken["files of 2"] = errors.New("it has just ended")
+		w.swap = &statsapi.SwapStats{SwapUsageBytes: new(uint64(12))}
 		c, stop := run(t, w.config())
 		defer stop()
 		get := func() string {
@@ -255,6 +256,10 @@ func TestCadvisor(t *testing.T) {
 		for _, want := range []string{
 			`machine_cpu_cores{boot_id="b",machine_id="",system_uuid=""} 2`,
 			`container_cpu_usage_seconds_total{container="",id="/",image="",name="",namespace="",pod="",cpu="total"} 5 946684800000`,
+			`container_memory_swap{container="",id="/",image="",name="",namespace="",pod=""} 12`,
+			`container_spec_memory_swap_limit_bytes{container="",id="/",`,
+			`container_processes{container="",id="/",image="",name="",namespace="",pod=""} 3`,
+			`container_threads{container="",id="/",image="",name="",namespace="",pod=""} 3`,
 			`container_memory_cache{container="",id="/pods",image="",name="",namespace="",pod=""} 77`,
 			`container_memory_rss{container="",id="/pods/podu",image="",name="",namespace="ns",pod="web"} 500`,
 			`container_network_receive_bytes_total{container="",id="/pods/podu/sandbox",image="pause:1",name="sandbox",namespace="ns",pod="web",interface="eth0"} 77`,

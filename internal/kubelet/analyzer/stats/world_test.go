@@ -45,7 +45,9 @@ type world struct {
 	oomReads             int
 	log                  bytes.Buffer
 
-	other ephemeral.Usage // constant while a collector runs
+	// These are constant while a collector runs.
+	other ephemeral.Usage
+	swap  *statsapi.SwapStats
 }
 
 func newWorld() *world {
@@ -129,6 +131,7 @@ func (w *world) Free() (statsapi.NodeStats, error) {
 	max, now := int64(1000), int64(10)
 	return statsapi.NodeStats{
 		Memory: &statsapi.MemoryStats{AvailableBytes: new(uint64(4000)), WorkingSetBytes: new(uint64(6000)), RSSBytes: new(uint64(5000))}, Rlimit: &statsapi.RlimitStats{MaxPID: &max, NumOfRunningProcesses: &now},
+		Swap: w.swap,
 	}, w.err("machine")
 }
 

@@ -282,7 +282,7 @@ func (f *fakeRuntime) set(err error, hang, network bool) {
 func (f *fakeRuntime) Version(context.Context) (*runtimeapi.VersionResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return &runtimeapi.VersionResponse{RuntimeName: "containerd", RuntimeVersion: "2.2.1"}, f.err
+	return &runtimeapi.VersionResponse{RuntimeName: "containerd", RuntimeVersion: "v2.2.1"}, f.err
 }
 
 func (f *fakeRuntime) Status(ctx context.Context) (*runtimeapi.StatusResponse, error) {

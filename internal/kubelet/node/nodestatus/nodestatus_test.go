@@ -413,3 +413,11 @@ func TestRefresh(t *testing.T) {
 		}
 	})
 }
+
+func TestNormalVersion(t *testing.T) {
+	for text, want := range map[string]string{"v2.4.3": "2.4.3", "v2.1.4-k3s1+x": "2.1.4-k3s1+x", "1.6.20~ds1": "1.6.20", "main": "main"} {
+		if got := normalVersion(text); got != want {
+			t.Errorf("normalVersion(%q) = %q, want %q", text, got, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/slowcall"
@@ -70,7 +71,7 @@ func (r *Reporter) queryRuntime(ctx context.Context) (runtimeState, error) {
 		if err != nil {
 			return runtimeState{}, err
 		}
-		version = new(got.GetRuntimeName() + "://" + got.GetRuntimeVersion())
+		version = new(got.GetRuntimeName() + "://" + normalVersion(got.GetRuntimeVersion()))
 		r.runtimeVersion.Store(version)
 	}
 	status, err := r.cfg.Runtime.Status(ctx)
@@ -83,6 +84,16 @@ func (r *Reporter) queryRuntime(ctx context.Context) (runtimeState, error) {
 	current.handlers = handlersOf(status)
 	current.features = featuresOf(status)
 	return current, nil
+}
+
+// normalVersion returns a runtime's version in upstream's form, which has no "v" before it. Text that is no
+// version stays unchanged.
+func normalVersion(text string) string {
+	v, err := utilversion.Parse(text)
+	if err != nil {
+		return text
+	}
+	return v.String()
 }
 
 // conditionErr returns an error, with upstream's message, unless the runtime condition is true.
