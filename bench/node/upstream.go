@@ -42,10 +42,12 @@ conf_dir = '/var/lib/cni/net.d'
 	 "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]], "routes": [{"dst": "0.0.0.0/0"}]}},
 	{"type": "portmap", "capabilities": {"portMappings": true}}]}
 `
-	// Swap, cgroup v1 and a full disk would each stop the kubelet or its pods.
+	// Swap, cgroup v1 and a full disk would each stop the kubelet or its pods. No pod queries DNS, but without
+	// clusterDNS each would get a warning event, which no real cluster pays for.
 	kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 authentication: {x509: {clientCAFile: /var/lib/kubernetes/pki/ca.crt}}
+clusterDNS: [10.0.0.10]
 maxPods: %d
 failSwapOn: false
 failCgroupV1: false

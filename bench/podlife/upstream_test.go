@@ -74,6 +74,7 @@ func startKubelet(b *testing.B, n *joined.Node, edit func(*kubeletv1beta1.Kubele
 		StaticPodPath:            n.ManifestDir(),
 		PodLogsDir:               filepath.Join(dir, "logs"),
 		ClusterDomain:            "cluster.local",
+		ClusterDNS:               []string{n.Instance.Gateway().String()}, // without it, each pod gets a warning event
 		ContainerRuntimeEndpoint: "unix://" + n.Instance.Run("containerd.sock"),
 		MakeIPTablesUtilChains:   &off, // the node's own are there
 	}
