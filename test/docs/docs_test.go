@@ -192,7 +192,9 @@ func TestCompatTable(t *testing.T) {
 			continue
 		}
 		count++
-		index.check(t, where, columns[1], columns[2])
+		if columns[1] != "-" || columns[2] != "no test" {
+			index.check(t, where, columns[1], columns[2])
+		}
 	}
 	if count < 100 {
 		t.Errorf("the table has only %d rows", count)
