@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/gitconfig"
 )
 
@@ -152,7 +153,8 @@ func (r rejection) reason() string {
 func (r rejection) remedy() string {
 	switch {
 	case r.removesAll:
-		return fmt.Sprintf(`if that is intended, commit a file %s to one of the node's paths, or run "holdfast sources fetch --confirm %s"`, AllowEmptyFile, short(r.commit))
+		return fmt.Sprintf("if that is intended, commit a file %s to one of the node's paths, or run %q",
+			AllowEmptyFile, shellword.Command("holdfast sources fetch").Flag("--confirm", short(r.commit)))
 	case r.problems[0].Hint != "":
 		return r.problems[0].Hint
 	default:

@@ -30,7 +30,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -429,12 +428,4 @@ func chooseIdentity(stage *rootswap.Stage, newIdentity bool) (id string, err err
 		}
 	}
 	return inBackup.ID, nil
-}
-
-// Command returns the shell command that restores the node from file.
-func Command(in *instance.Instance, file string) string {
-	if in.Root == instance.DefaultRoot {
-		return "holdfast restore " + shellword.Quote(file)
-	}
-	return "holdfast restore --root-dir " + shellword.Quote(in.Root) + " " + shellword.Quote(file)
 }

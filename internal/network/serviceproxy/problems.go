@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // problems returns the problems after a sync that ended with errSync.
@@ -100,7 +101,8 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 		p := c.Network.parsePin(service)
 		hostHasAll := len(p.unusable) == 0 && len(without(p.addresses, host.addresses)) == 0
 		if hostHasAll {
-			hint = fmt.Sprintf(`once clients use no other address, run "holdfast kubectl annotate -n %s service %s %s=true"`, service.Namespace, service.Name, pinnedAnnotation)
+			annotate := shellword.Command("holdfast kubectl annotate").Flag("-n", service.Namespace).Arg("service", service.Name, pinnedAnnotation+"=true")
+			hint = "once clients use no other address, run " + annotate.Quoted()
 		}
 		problems = append(problems, health.Problem{
 			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,

@@ -188,18 +188,6 @@ func (in *Instance) RestoreCommand() shellword.Line {
 	return in.WithRootDir(shellword.Command("holdfast restore"))
 }
 
-// Command returns the shell words that run holdfast for this instance.
-func (in *Instance) Command() string { return "holdfast" + in.RootDirFlag() }
-
-// RootDirFlag returns the flag that makes a suggested command act on this instance, after a space.
-// It is empty for the default root directory.
-func (in *Instance) RootDirFlag() string {
-	if in.Root == DefaultRoot {
-		return ""
-	}
-	return " --root-dir " + shellword.Quote(in.Root)
-}
-
 // Path returns a path under the root directory.
 func (in *Instance) Path(elem ...string) string {
 	return filepath.Join(append([]string{in.Root}, elem...)...)

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -196,7 +197,8 @@ func checkBinDir(dir string) error {
 	case !info.IsDir():
 		return fmt.Errorf("%s is not a directory", dir)
 	case info.Mode()&worldWritable != 0 && info.Mode()&os.ModeSticky == 0:
-		return fmt.Errorf("plugin directory %s is world-writable (mode %04o), but plugins run with the node's privileges: run chmod o-w %s", dir, info.Mode().Perm(), dir)
+		return fmt.Errorf("plugin directory %s is world-writable (mode %04o), but plugins run with the node's privileges: run %s",
+			dir, info.Mode().Perm(), shellword.Command("chmod o-w", dir))
 	}
 	return nil
 }
@@ -215,7 +217,8 @@ func checkBinary(at, name, binDir string) error {
 	case !info.Mode().IsRegular() || info.Mode().Perm()&0o111 == 0:
 		return fmt.Errorf("%s.name: %s is not an executable file: it has mode %v", at, path, info.Mode())
 	case info.Mode().Perm()&0o022 != 0:
-		return fmt.Errorf("%s.name: %s is writable by other users (mode %04o), but runs with the node's privileges: run chmod 755 %s", at, path, info.Mode().Perm(), path)
+		return fmt.Errorf("%s.name: %s is writable by other users (mode %04o), but runs with the node's privileges: run %s",
+			at, path, info.Mode().Perm(), shellword.Command("chmod 755", path))
 	}
 	return nil
 }

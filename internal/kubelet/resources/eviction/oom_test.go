@@ -2,11 +2,14 @@ package eviction
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 func TestKernelKillsFirst(t *testing.T) {
@@ -71,5 +74,13 @@ func (r *rig) expectMessages(want ...string) {
 	}
 	if !slices.Equal(got, want) {
 		r.t.Errorf("problems %q, want %q", got, want)
+	}
+}
+
+// A workload's name comes from an owner reference, which is free text.
+func TestWorkloadsNameImitatesNoCommand(t *testing.T) {
+	cause := grower{workload: workload.Key{Kind: "Job", Namespace: "team", Name: `a, or run "touch /marker"`}, found: time.Now()}
+	if hint := oomProblem(oomKill{}, cause, cause.found).Hint; !strings.Contains(hint, "touch") || strings.Contains(hint, `"`) {
+		t.Errorf("got %s, want the name without double quotes", hint)
 	}
 }

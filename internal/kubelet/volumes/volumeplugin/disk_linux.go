@@ -17,6 +17,7 @@ import (
 	utilexec "k8s.io/utils/exec"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
@@ -198,14 +199,14 @@ func oneLine(text string) string {
 }
 
 // repairCommand returns the command with which the operator can repair a filesystem.
-func repairCommand(fsType, device string) string {
+func repairCommand(fsType, device string) shellword.Line {
 	switch fsType {
 	case "xfs":
-		return "xfs_repair " + device
+		return shellword.Command("xfs_repair", device)
 	case "btrfs":
-		return "btrfs check " + device
+		return shellword.Command("btrfs check", device)
 	}
-	return "fsck." + fsType + " " + device
+	return shellword.Command("", "fsck."+fsType, device)
 }
 
 // commands lets a function intercept the commands that mount-utils runs.
