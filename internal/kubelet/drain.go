@@ -28,7 +28,8 @@ func (k *Kubelet) StopPods(ctx context.Context, progress func(string)) error {
 // kubelet. Without the pods' specs, it stops all containers together.
 func StopAll(ctx context.Context, endpoint, dir string, progress func(string)) error {
 	return withRuntime(endpoint, func(runtime *cri.Runtime) error {
-		d := drain.Drainer{Runtime: runtime, Mark: poddir.New(dir, "").MarkInterrupted, StopOrphan: podsync.NewStopper(runtime)}
+		dirs := poddir.New(dir, "")
+		d := drain.Drainer{Runtime: runtime, Mark: dirs.MarkInterrupted, StopOrphan: podsync.NewStopper(runtime, dirs)}
 		return d.Stop(ctx, progress)
 	})
 }

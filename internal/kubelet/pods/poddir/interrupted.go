@@ -9,14 +9,21 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// markPrefix, followed by the ID of a container or a sandbox, names an empty file in the pod's directory. The
-// file is a mark: the node has stopped that container or sandbox for its own reasons.
-const markPrefix = "interrupted-"
+// A mark is an empty file in the pod's directory. Its name is one of these prefixes, and the ID of a container or a sandbox.
+const (
+	// interruptedPrefix means that the node stops that container or sandbox for its own reasons.
+	interruptedPrefix = "interrupted-"
+	// unsignalledPrefix means that this stop has not yet signalled the container. If the node dies now, the
+	// container's work goes on.
+	unsignalledPrefix = "unsignalled-"
+)
 
 // MarkInterrupted records that the node is about to stop all that runs in status, although the pod's work is not
 // over. Call it before any hook or signal. Many programs exit with 0 on SIGTERM, so only the mark distinguishes
@@ -27,36 +34,69 @@ func (f *Dirs) MarkInterrupted(status *observed.Status) error {
 	if !status.Running() {
 		return nil
 	}
-	dir, marks, err := f.marks(status)
-	if err != nil || dir == "" {
+	m, err := f.marks(status.UID)
+	if err != nil || m.dir == "" {
 		return err
 	}
 
-	running := map[string]bool{} // by ID, for all that the runtime has
+	var errs []error
+	exists := map[string]bool{} // by ID, for all that the runtime has
 	for i := range status.Containers {
 		c := &status.Containers[i]
-		running[c.ID] = c.State == observed.Running || c.State == observed.Unknown
+		exists[c.ID] = true
+		runs := c.State == observed.Running || c.State == observed.Unknown
+		if runs && !slices.Contains(m.interrupted, c.ID) {
+			errs = append(errs, m.create(unsignalledPrefix, c.ID), m.create(interruptedPrefix, c.ID))
+		}
 	}
 	for _, sandbox := range status.Sandboxes {
-		running[sandbox.GetId()] = sandbox == status.ReadySandbox()
+		exists[sandbox.GetId()] = true
+		if sandbox == status.ReadySandbox() {
+			errs = append(errs, m.create(interruptedPrefix, sandbox.GetId()))
+		}
+	}
+	for _, id := range m.interrupted {
+		if !exists[id] {
+			errs = append(errs, m.clear(id))
+		}
 	}
 
-	var errs []error
-	for _, id := range marks {
-		if _, exists := running[id]; !exists {
-			errs = append(errs, os.Remove(filepath.Join(dir, markPrefix+id)))
-		}
-	}
-	for id, runs := range running {
-		if runs {
-			errs = append(errs, os.WriteFile(filepath.Join(dir, markPrefix+filepath.Base(id)), nil, 0o600))
-		}
-	}
-	errs = append(errs, atomicfile.SyncDir(dir))
+	errs = append(errs, atomicfile.SyncDir(m.dir))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("mark containers as interrupted: %w", err)
 	}
 	return nil
+}
+
+// MarkSignalled makes the interruption of a container final, if it has been marked. Call it before the signal.
+func (f *Dirs) MarkSignalled(uid types.UID, containerID string) error {
+	if !criconfig.IsPathElement(string(uid)) {
+		return nil
+	}
+	return podMarks{dir: criconfig.PodDir(f.root, uid)}.remove(unsignalledPrefix, containerID)
+}
+
+// ClearUnusedMarks removes the marks of a stop that was abandoned: those of the containers that run in status and
+// have not been signalled, and that of the ready sandbox. No stop of the pod may be in progress.
+func (f *Dirs) ClearUnusedMarks(status *observed.Status) error {
+	if !status.Running() {
+		return nil
+	}
+	m, err := f.marks(status.UID)
+	if err != nil {
+		return err
+	}
+
+	var errs []error
+	for i := range status.Containers {
+		if c := &status.Containers[i]; c.State == observed.Running && slices.Contains(m.unsignalled, c.ID) {
+			errs = append(errs, m.clear(c.ID))
+		}
+	}
+	if id := status.ReadySandbox().GetId(); slices.Contains(m.interrupted, id) {
+		errs = append(errs, m.clear(id))
+	}
+	return errors.Join(errs...)
 }
 
 // ReadMarks sets the Interrupted fields of a fresh inspection, according to [Dirs.MarkInterrupted].
@@ -65,7 +105,7 @@ func (f *Dirs) ReadMarks(status *observed.Status) error {
 	if !slices.ContainsFunc(status.Containers, hasExited) {
 		return nil
 	}
-	_, marks, err := f.marks(status)
+	m, err := f.marks(status.UID)
 	if err != nil {
 		return err
 	}
@@ -73,29 +113,64 @@ func (f *Dirs) ReadMarks(status *observed.Status) error {
 	status.Interrupted = true
 	for i := range status.Containers {
 		c := &status.Containers[i]
-		c.Interrupted = hasExited(*c) && slices.Contains(marks, c.ID)
-		status.Interrupted = status.Interrupted && slices.Contains(marks, c.SandboxID)
+		c.Interrupted = hasExited(*c) && slices.Contains(m.interrupted, c.ID) && !m.succeededUndisturbed(c)
+		status.Interrupted = status.Interrupted && slices.Contains(m.interrupted, c.SandboxID)
 	}
 	return nil
 }
 
-// marks returns a pod's directory and the IDs that are marked in it. dir is empty if the pod has none.
-func (f *Dirs) marks(status *observed.Status) (dir string, ids []string, err error) {
-	if !criconfig.IsPathElement(string(status.UID)) {
-		return "", nil, nil
+// podMarks are the marks of one pod.
+type podMarks struct {
+	dir                      string   // empty if the pod has no directory
+	interrupted, unsignalled []string // IDs
+}
+
+func (f *Dirs) marks(uid types.UID) (podMarks, error) {
+	if !criconfig.IsPathElement(string(uid)) {
+		return podMarks{}, nil
 	}
-	dir = criconfig.PodDir(f.root, status.UID)
-	entries, err := os.ReadDir(dir)
+	m := podMarks{dir: criconfig.PodDir(f.root, uid)}
+	entries, err := os.ReadDir(m.dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil, nil
+		return podMarks{}, nil
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("list interrupted containers: %w", err)
+		return podMarks{}, fmt.Errorf("list interrupted containers: %w", err)
 	}
 	for _, e := range entries {
-		if id, ok := strings.CutPrefix(e.Name(), markPrefix); ok {
-			ids = append(ids, id)
+		if id, ok := strings.CutPrefix(e.Name(), interruptedPrefix); ok {
+			m.interrupted = append(m.interrupted, id)
+		}
+		if id, ok := strings.CutPrefix(e.Name(), unsignalledPrefix); ok {
+			m.unsignalled = append(m.unsignalled, id)
 		}
 	}
-	return dir, ids, nil
+	return m, nil
+}
+
+// succeededUndisturbed reports whether a container has exited with 0 before the stop could affect it: it got no
+// signal, and has no preStop hook that could have told it to exit.
+func (m podMarks) succeededUndisturbed(c *observed.ContainerStatus) bool {
+	hookMayStop := c.PreStop != nil && c.PreStop.Sleep == nil
+	return c.ExitCode == 0 && !hookMayStop && slices.Contains(m.unsignalled, c.ID)
+}
+
+func (m podMarks) create(prefix, id string) error {
+	return os.WriteFile(filepath.Join(m.dir, prefix+filepath.Base(id)), nil, 0o600)
+}
+
+// clear removes both marks of an ID. The order matters, because an interruption without the other mark is final.
+func (m podMarks) clear(id string) error {
+	if err := m.remove(interruptedPrefix, id); err != nil {
+		return err
+	}
+	return m.remove(unsignalledPrefix, id)
+}
+
+func (m podMarks) remove(prefix, id string) error {
+	err := os.Remove(filepath.Join(m.dir, prefix+filepath.Base(id)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

@@ -50,6 +50,9 @@ func newTestNode(t *testing.T, pod string) *testNode {
 	s.pod = planPod(pod)
 	for _, c := range criconfig.Containers(s.pod) {
 		c.Image = image
+		if c.Name == "hooked" {
+			c.Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{Exec: &v1.ExecAction{Command: []string{"quit"}}}}
+		}
 		s.fake.SetProgram(c.Name, crifake.Program{ExitsCleanly: c.Name != "rude"})
 	}
 	s.do("kubelet")
@@ -98,11 +101,16 @@ func (s *testNode) do(step string) {
 	case "resize":
 		s.main().Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi")}
 	case "down":
-		d := drain.Drainer{Runtime: s.runtime, Mark: s.marked.dirs.MarkInterrupted, StopOrphan: NewStopper(s.runtime)}
+		d := drain.Drainer{Runtime: s.runtime, Mark: s.marked.dirs.MarkInterrupted, StopOrphan: NewStopper(s.runtime, s.marked.dirs)}
 		s.must(d.Stop(ctx, func(string) {}))
 		s.do("kubelet")
-	case "signal": // "down" is killed before it has stopped the sandbox.
+	case "mark": // "down" is killed before its first signal.
 		s.must(s.marked.dirs.MarkInterrupted(s.status()))
+	case "slow-signal": // "down" is killed while the container saves.
+		s.do("mark")
+		s.must(s.marked.dirs.MarkSignalled(s.pod.UID, s.newest(arg).ID))
+	case "signal": // "down" is killed before it has stopped the sandbox.
+		s.do("slow-signal:" + arg)
 		s.do("finish:" + arg)
 	case "power-cut":
 		s.must(s.fake.KillSandbox(s.status().Sandboxes[0].GetId()))
@@ -156,6 +164,22 @@ func TestInterruption(t *testing.T) {
 		"evicted, and the kubelet dies":   {"Never: a", "evict kubelet", "Running a/1"},
 		"the exit is already in the API":  {"OnFailure: a", "evict publish kubelet", "Failed"},
 		"so is that of an init container": {"OnFailure: init i a", "evict publish kubelet", "Failed"},
+	})
+}
+
+// The node dies in the middle of a stop, and the containers keep running.
+func TestAbandonedStop(t *testing.T) {
+	runScenarios(t, map[string]scenario{
+		"finishes under the next kubelet":  {"Never: hooked", "mark kubelet sync finish:hooked", "Succeeded"},
+		"fails under the next kubelet":     {"Never: a", "mark kubelet sync crash:a", "Failed"},
+		"finishes before the next kubelet": {"Never: a", "mark finish:a kubelet", "Succeeded"},
+		"its hook may have stopped it":     {"Never: hooked", "mark finish:hooked kubelet", "Running hooked/1"},
+		"killed before its signal":         {"Never: a", "mark power-cut", "Running a/1"},
+		"loses power later":                {"Never: init i a", "mark kubelet sync finish:i power-cut", "Failed"},
+		"still saves":                      {"Never: a", "slow-signal:a kubelet sync finish:a", "Running a/1"},
+		"still saves after a second stop":  {"Never: a", "slow-signal:a mark kubelet sync finish:a", "Running a/1"},
+		"only one of two got its signal":   {"Never: a b", "slow-signal:a kubelet sync finish:a finish:b", "Running a/1"},
+		"a later stop completes":           {"Never: a", "mark kubelet sync down", "Running a/1"},
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -52,7 +53,7 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
 	for i, c := range running {
-		k := stop{id: c.ID, name: c.Name, grace: grace, ips: s.podIPs(status), order: order}
+		k := stop{podUID: status.UID, id: c.ID, name: c.Name, grace: grace, ips: s.podIPs(status), order: order}
 		owner := pod
 		if pod == nil {
 			owner = recordedPod(status, c)
@@ -113,6 +114,7 @@ func orderedIPs(status *observed.Status, node *criconfig.Node) []string {
 
 // A stop describes how to stop one container.
 type stop struct {
+	podUID  types.UID // set if the container may have been marked as interrupted
 	id      string
 	name    string
 	message string // for the event; empty for the default
@@ -145,6 +147,9 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 	k.order.wait(ctx, k.name, time.Until(deadline))
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if err := s.cfg.Dirs.MarkSignalled(k.podUID, k.id); err != nil {
+		s.log.Warn("cannot record the signal; an exit with code 0 may count as a success", "podUID", k.podUID, "container", k.name, "err", err)
 	}
 	left := max(time.Until(deadline), minGrace).Round(time.Second)
 	if err := s.cfg.Runtime.StopContainer(ctx, k.id, left); err != nil {

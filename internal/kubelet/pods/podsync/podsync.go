@@ -139,6 +139,7 @@ type users interface {
 type dirs interface {
 	hostFiles
 	logFiles
+	interruptions
 	// ReadIn reads a regular file of at most limit bytes, without following symlinks out of dir. A
 	// missing file is fs.ErrNotExist.
 	ReadIn(dir, name string, limit int64) ([]byte, error)
@@ -151,10 +152,18 @@ type hostFiles interface {
 	WriteHosts(uid types.UID, content []byte) (path string, err error)
 	// TerminationLog creates an empty, world-writable file.
 	TerminationLog(uid types.UID, container string, attempt int32) (path string, err error)
-	// MarkInterrupted records that the exits of the containers that run in status will be no result.
-	MarkInterrupted(status *observed.Status) error
 	// HasStaleMounts reports whether a running container's mounts lead into a former pod directory.
 	HasStaleMounts(uid types.UID, c *observed.ContainerStatus) bool
+}
+
+// interruptions records which exits the node causes for its own reasons. Those exits are no result.
+type interruptions interface {
+	// MarkInterrupted announces the stop of the containers that run in status.
+	MarkInterrupted(status *observed.Status) error
+	// MarkSignalled makes the interruption of a container final, if one was announced.
+	MarkSignalled(uid types.UID, containerID string) error
+	// ClearUnusedMarks withdraws the announcement for the running containers that got no signal.
+	ClearUnusedMarks(status *observed.Status) error
 }
 
 type logFiles interface {

@@ -12,11 +12,12 @@ import (
 
 // NewStopper returns the function [Syncer.StopOrphan] for a process that runs no kubelet. It emits no events, and
 // its hooks reach a pod of the host network on loopback.
-func NewStopper(runtime runtime) func(context.Context, *observed.Status) error {
+func NewStopper(runtime runtime, dirs dirs) func(context.Context, *observed.Status) error {
 	return New(Config{
 		Log:      slog.New(slog.DiscardHandler),
 		Recorder: &record.FakeRecorder{}, // Without a channel, it discards the events.
 		Runtime:  runtime,
+		Dirs:     dirs,
 		Node:     func() *criconfig.Node { return &criconfig.Node{IPs: []string{"127.0.0.1"}} },
 	}).StopOrphan
 }

@@ -21,6 +21,9 @@ import (
 // an error: RetryAt then returns when to call again.
 func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.Status) (terminal bool, err error) {
 	s.cfg.Journal.Observe(pod, status)
+	if err := s.cfg.Dirs.ClearUnusedMarks(status); err != nil { // An agent may have died in the middle of a stop.
+		s.log.Warn("cannot remove the marks of an abandoned stop; a container may run again", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+	}
 	old := s.waits(pod.UID)
 	r := &run{s: s, pod: pod, status: status, node: s.cfg.Node(), oldWaits: old, waits: old}
 	r.beginResize()
