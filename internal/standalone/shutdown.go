@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
@@ -28,10 +29,12 @@ func (e *environment) prepareShutdown(ctx context.Context) error {
 		return err
 	}
 	timeout := e.cfg.HostShutdownTimeout()
+	command := []string{program, ShutdownCommand, "--root-dir", e.in.Root, "--timeout", timeout.String()}
 	unit := shutdownunit.Unit{
 		Name:        e.in.ShutdownUnit(),
 		Description: "Pods of the Holdfast node " + e.cfg.NodeName,
-		Command:     []string{program, ShutdownCommand, "--root-dir", e.in.Root, "--timeout", timeout.String()},
+		Command:     command,
+		Check:       slices.Concat(command, []string{"--check"}),
 		Timeout:     timeout,
 		OwnDir:      instance.RealPath(e.in.Root),
 	}
@@ -48,11 +51,16 @@ func (e *environment) reportNoShutdown(cause error) {
 		e.status.SetProblems("shutdown", nil)
 		return
 	}
+	hint := "stop the node with holdfast down before each shutdown or reboot"
+	if errors.Is(cause, shutdownunit.ErrCheckFailed) {
+		hint = "the journal has the cause, under the units holdfast-shutdown-*. SELinux forbids a binary in a home directory: " +
+			"install Holdfast, and restart the node. Until then, " + hint
+	}
 	e.status.SetProblems("shutdown", []health.Problem{{
 		Code:     health.GracefulShutdownUnavailable,
 		Severity: health.Warning,
 		Object:   health.Node(e.cfg.NodeName),
 		Message:  "a shutdown of the host would not stop the pods gracefully: " + cause.Error(),
-		Hint:     "stop the node with holdfast down before each shutdown or reboot",
+		Hint:     hint,
 	}})
 }

@@ -67,13 +67,65 @@ func TestShutdownTimeout(t *testing.T) {
 // No container outlives the timeout, even if the stop does not get as far as signalling it.
 func TestShutdownKillsAtTimeout(t *testing.T) {
 	t.Parallel()
+	for _, mode := range []string{"terminate", "abort"} { // Fedora sets the second for all services.
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			h := bootSavers(t)
+			h.overrideShutdownUnit("TimeoutStopFailureMode=" + mode + "\nTimeoutStopSec=5\nTimeoutAbortSec=60")
+			h.must("systemctl start holdfast")
+			h.container()
+			h.eventually("systemctl is-active 'holdfast-shutdown-*' | grep -x active")
+			h.must("systemctl stop holdfast; pkill -STOP containerd") // also the shims
+			h.shutDown()
+			h.isDown()
+		})
+	}
+}
+
+func (h bootedHost) overrideShutdownUnit(settings string) {
+	h.t.Helper()
+	h.must("mkdir -p /etc/units/holdfast-shutdown-.service.d; cd /etc/units/holdfast-shutdown-.service.d; echo '[Service]\n" + settings + "' >test.conf")
+	h.must("systemctl daemon-reload")
+}
+
+// The setting stands for SELinux, which does not let systemd execute a binary in a home directory.
+func TestShutdownCommandIsChecked(t *testing.T) {
+	t.Parallel()
 	h := bootSavers(t)
-	h.must(`mkdir -p /etc/holdfast; echo '{apiVersion: holdfast.dev/v1alpha1, kind: NodeConfiguration, shutdownTimeout: 10s}' >/etc/holdfast/config.yaml`)
+	h.overrideShutdownUnit("InaccessiblePaths=" + holdfastBin)
 	h.must("systemctl start holdfast")
-	h.container()
-	h.must("systemctl stop holdfast; pkill -STOP containerd") // also the shims
-	h.shutDown()
-	h.isDown()
+	h.eventually("holdfast status | grep 'would not stop the pods gracefully: systemd cannot run the command'")
+
+	h.overrideShutdownUnit("")
+	h.eventually("holdfast status -o json >/run/status && ! grep GracefulShutdownUnavailable /run/status")
+}
+
+// A frozen process handles no signal, so the shutdown must thaw the pod of a backup that is in progress.
+func TestShutdownDuringBackup(t *testing.T) {
+	t.Parallel()
+	for name, then := range map[string]string{"running agent": "true", "hung agent": "kill -STOP $(cat /var/lib/holdfast/up.lock)"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := bootSavers(t)
+			claim, _, _ := strings.Cut(claimAndPod("app", "12Mi", ""), "---")
+			h.must(`cd /var/lib/holdfast/manifests
+sed -i 's/^      volumes:/&\n        - {name: v, persistentVolumeClaim: {claimName: app}}/; s|volumeMounts: \[|&{name: v, mountPath: /v}, |' server.yaml
+cat >>server.yaml <<END
+---
+` + claim + "END")
+			h.must("systemctl start holdfast")
+			h.awaitSteps("started / started")
+
+			// The export stalls, because its output exceeds the pipe.
+			h.must(`head -c 4M /dev/urandom >/proc/$(pgrep -f '^/saver serve')/root/v/file
+systemd-run --unit export sh -c '` + holdfastBin + ` volume export app | sleep 1000'`)
+			h.eventually("holdfast status | grep 'these pods are frozen until then: server'")
+			h.must(then)
+			if got, want := h.shutDown(), "started hook saved / started saved"; got != want {
+				t.Errorf("before the network stopped: got the steps %q, want %q", got, want)
+			}
+		})
+	}
 }
 
 // A user mounts a filesystem while the node runs. A FUSE daemon would stay in the session, as this process does.

@@ -48,23 +48,25 @@ A systemd unit that runs the node is stopped too, but remains enabled.
 // newHostShutdown returns the command of the node's shutdown unit.
 func newHostShutdown(g *global) *cobra.Command {
 	var timeout time.Duration
+	var check bool
 	cmd := &cobra.Command{
 		Use:    standalone.ShutdownCommand,
 		Short:  "Stop the node's pods if the host is shutting down",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if stopping, err := shutdownunit.HostIsStopping(cmd.Context()); !stopping {
+			if stopping, err := shutdownunit.HostIsStopping(cmd.Context()); err != nil || (!stopping && !check) {
 				return err
 			}
 			in, err := openAsRoot(cmd, g)
-			if err != nil {
+			if err != nil || check {
 				return err
 			}
 			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
-			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGTERM) // systemd sends it at the end of the timeout.
+			// systemd sends one of these at the end of the timeout. Fedora configures it to send SIGABRT.
+			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGTERM, unix.SIGABRT)
 			defer stop()
-			elapsed := min(shutdownunit.StoppingFor(ctx, in.ShutdownUnit()), timeout/2) // The clock may have been set.
+			elapsed := min(shutdownunit.StoppingFor(ctx), timeout/2) // The clock may have been set.
 			if err := supervisor.StopForShutdown(ctx, in, timeout-elapsed, step); err != nil {
 				return err
 			}
@@ -73,5 +75,6 @@ func newHostShutdown(g *global) *cobra.Command {
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "the time for the whole stop")
+	cmd.Flags().BoolVar(&check, "check", false, "only check that systemd and the node are accessible")
 	return cmd
 }

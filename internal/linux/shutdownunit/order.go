@@ -2,7 +2,9 @@ package shutdownunit
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -11,36 +13,105 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/dbus"
 	"github.com/coreos/go-systemd/v22/unit"
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // maxUnitName is systemd's limit on the length of a unit's name.
 const maxUnitName = 255
 
-// dependencies returns the units that must outlast the command, given those of the mounts.
-func dependencies(ctx context.Context, conn *systemd.Conn, mounts []string) ([]string, error) {
-	// A target stops before its services and mounts. The first covers every service that starts at boot, and the
-	// others matter if the shutdown interrupts the boot.
-	targets := []string{"multi-user.target", "network.target", "network-online.target", "nss-lookup.target", "local-fs.target", "remote-fs.target"}
-	units := slices.Concat(targets, mounts)
+// transientDir has a file for each transient unit. See systemd.unit(5).
+const transientDir = "/run/systemd/transient"
 
+// A dependency is a unit that must outlast the command.
+type dependency struct {
+	name string
+	// transient means that the unit was created at run time, for example by systemd-run. systemd keeps a stopped unit
+	// for as long as another unit names it, and rejects a new transient unit of that name meanwhile. So only a link
+	// may name it.
+	transient bool
+}
+
+// A hostState is what one sync has observed.
+type hostState struct {
+	units  []systemd.UnitStatus // the services and login sessions, in any state
+	mounts []string             // the units of mounts
+	caller string               // the unit that contains this process, if any
+	// transient has the names of the transient units.
+	transient map[string]bool
+}
+
+func observe(ctx context.Context, conn *systemd.Conn, ownDir string) (hostState, error) {
+	// A transient unit may begin or end at any moment, so their names are read before and after the lists.
+	transient := map[string]bool{}
+	if err := addTransient(transient); err != nil {
+		return hostState{}, err
+	}
 	// What a user has started by hand stays in the login session: a node's containerd, or the daemon of a FUSE mount.
-	sessions, err := conn.ListUnitsByPatternsContext(ctx, []string{"active"}, []string{"session-*.scope", "user@*.service"})
+	units, err := listUnits(ctx, conn, "*.service", "session-*.scope")
 	if err != nil {
-		return nil, fmt.Errorf("list the login sessions: %w", err)
+		return hostState{}, err
 	}
-	for _, session := range sessions {
-		units = append(units, session.Name)
+	table, err := diskprobe.Mounts()
+	if err != nil {
+		return hostState{}, err
 	}
+	if err := addTransient(transient); err != nil {
+		return hostState{}, err
+	}
+	return hostState{units: units, mounts: mountUnits(table, ownDir), caller: ownUnit(), transient: transient}, nil
+}
 
-	cgroups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return nil, err
+// addTransient adds the names of the transient units to a set.
+func addTransient(names map[string]bool) error {
+	files, err := os.ReadDir(transientDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("list the transient units: %w", err)
 	}
-	if own := enclosingUnit(string(cgroups)); own != "" {
-		units = append(units, own)
+	for _, file := range files {
+		names[file.Name()] = true
 	}
-	slices.Sort(units)
-	return slices.Compact(units), nil
+	return nil
+}
+
+// dependencies returns the units that must outlast the service with the given name. stopsFirst has the units that are
+// ordered after that service. They are left out, as are other nodes' services, because systemd breaks a cycle
+// by skipping one of its units.
+func (h hostState) dependencies(service string, stopsFirst []string) []dependency {
+	// A target stops before its services and mounts. These cover what starts at boot while no caller is running.
+	targets := []string{"multi-user.target", "network.target", "network-online.target", "nss-lookup.target", "local-fs.target", "remote-fs.target"}
+	names := slices.Concat(targets, h.mounts)
+	if h.caller != "" {
+		names = append(names, h.caller)
+	}
+	for _, u := range h.units {
+		if runsOrStarts(u) {
+			names = append(names, u.Name)
+		}
+	}
+	slices.Sort(names)
+
+	family := service[:strings.LastIndex(service, "-")+1]
+	var all []dependency
+	for _, name := range slices.Compact(names) {
+		if !strings.HasPrefix(name, family) && !slices.Contains(stopsFirst, name) {
+			all = append(all, dependency{name: name, transient: h.transient[name]})
+		}
+	}
+	return all
+}
+
+func runsOrStarts(u systemd.UnitStatus) bool {
+	if u.JobType != "" {
+		return u.JobType != "stop"
+	}
+	return !slices.Contains([]string{"inactive", "failed", "deactivating"}, u.ActiveState)
+}
+
+// ownUnit returns the service or scope that contains this process, or "" if that is unknown.
+func ownUnit() string {
+	cgroups, _ := os.ReadFile("/proc/self/cgroup") // A process without cgroups is in no unit.
+	return enclosingUnit(string(cgroups))
 }
 
 // enclosingUnit returns the service or scope of the system's manager that contains a process, given its

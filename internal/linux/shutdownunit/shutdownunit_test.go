@@ -1,8 +1,11 @@
 package shutdownunit
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
+	systemd "github.com/coreos/go-systemd/v22/dbus"
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/sys/mountinfo"
 )
@@ -39,6 +42,47 @@ func TestMountUnits(t *testing.T) {
 		got := mountUnits([]*mountinfo.Info{{Mountpoint: c.point, Root: c.root, FSType: c.fsType}}, "/var/lib/node")
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+		}
+	}
+}
+
+func TestDependencies(t *testing.T) {
+	for _, c := range []struct {
+		name, unit, state, job string
+		want                   bool
+	}{
+		{"running", "rclone.service", "active", "", true},
+		{"about to restart", "rclone.service", "activating", "", true},
+		{"waiting for its turn at boot", "rclone.service", "inactive", "start", true},
+		{"stopped", "rclone.service", "inactive", "", false},
+		{"about to stop", "rclone.service", "active", "stop", false},
+		{"another node's service", "pods-b.service", "active", "", false},
+		{"a link", "pods-a-keeps-rclone.service", "active", "", false},
+		{"ordered after the service", "client.service", "active", "", false},
+	} {
+		host := hostState{units: []systemd.UnitStatus{{Name: c.unit, ActiveState: c.state, JobType: c.job}}}
+		if got := slices.Contains(host.dependencies("pods-a.service", []string{"client.service"}), dependency{name: c.unit}); got != c.want {
+			t.Errorf("%s: is a dependency: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestLinksOfStoppedUnits(t *testing.T) {
+	u := Unit{Name: "pods-a.service"}
+	for _, c := range []struct {
+		name    string
+		stopped dependency
+		stays   bool
+	}{
+		{"an ordinary service", dependency{name: "backup.service"}, true},
+		{"a transient service", dependency{name: "backup.service", transient: true}, false},
+		{"an instance", dependency{name: "sshd@17.service"}, false},
+		{"a mount", dependency{name: "mnt.mount"}, false},
+		{"the longest name", dependency{name: strings.Repeat("x", 247) + ".service"}, false},
+	} {
+		link, _ := u.link(c.stopped)
+		if _, obsolete := u.planLinks(nil, nil, []string{link}); (len(obsolete) == 0) != c.stays {
+			t.Errorf("%s: got the obsolete links %q, want the link to stay: %t", c.name, obsolete, c.stays)
 		}
 	}
 }

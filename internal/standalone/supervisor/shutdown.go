@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
@@ -26,8 +29,13 @@ func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Du
 	if err := in.CheckLocal(); err != nil {
 		return err
 	}
+	stopCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	unlock := lockShutdown(stopCtx, in)
+	defer unlock()
+
 	agent := agentPID(in)
-	err := stopWithin(ctx, in, timeout, step)
+	err := stopForcibly(stopCtx, in, min(maxResponseTime, timeout/5), step)
 	if err != nil {
 		step("killing the remaining containers")
 		err = errors.Join(err, teardown.Kill(context.WithoutCancel(ctx), in))
@@ -41,11 +49,28 @@ func StopForShutdown(ctx context.Context, in *instance.Instance, timeout time.Du
 	return err
 }
 
-func stopWithin(ctx context.Context, in *instance.Instance, timeout time.Duration, step func(string)) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+// lockShutdown waits until no other process is stopping the instance for a shutdown, or ctx is done. Two do so if the
+// shutdown begins while its unit is being replaced, and the second would kill the agent in the middle of the stop.
+// If the lock fails for another reason, the caller goes on without it.
+func lockShutdown(ctx context.Context, in *instance.Instance) (unlock func()) {
+	for {
+		file, err := os.OpenFile(in.Run("shutdown.lock"), os.O_CREATE|os.O_RDONLY, 0o600)
+		if err != nil {
+			return func() {}
+		}
+		lock, err := filelock.Take(file)
+		if err == nil {
+			return func() { _ = lock.Close() } // The exit of the process releases it too.
+		}
+		if !errors.Is(err, filelock.ErrLocked) || !retry.Sleep(ctx, agentPollInterval) {
+			return func() {}
+		}
+	}
+}
 
-	err := requestDown(ctx, in, min(maxResponseTime, timeout/5), step)
+// stopForcibly stops the pods through the agent or, if the agent does not begin within responseTime, without it.
+func stopForcibly(ctx context.Context, in *instance.Instance, responseTime time.Duration, step func(string)) error {
+	err := requestDown(ctx, in, responseTime, step)
 	if err == nil {
 		return nil
 	}

@@ -2,13 +2,20 @@ package supervisor
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // The test holds the lock, like a concurrent "holdfast down", until stopNode
@@ -41,4 +48,31 @@ func TestDownWaitsForAnother(t *testing.T) {
 	if len(steps) == 0 || !strings.HasPrefix(steps[0], "waiting for process ") {
 		t.Errorf("got the steps %q", steps)
 	}
+}
+
+// The second of two commands must neither request a stop nor kill the agent while the first is at work.
+func TestShutdownsTakeTurns(t *testing.T) {
+	testenv.Need(t, "root")
+	in := &instance.Instance{}
+	in.ID = "test" + strings.ToLower(rand.Text()[:8])
+	testkit.Must(t, os.MkdirAll(in.Run(), 0o700))
+	t.Cleanup(func() { testkit.Must(t, errors.Join(os.Remove(in.Run("shutdown.lock")), os.Remove(in.Run()))) })
+
+	synctest.Test(t, func(t *testing.T) {
+		unlockFirst := lockShutdown(t.Context(), in)
+		var hasTurn atomic.Bool
+		go func() {
+			defer lockShutdown(t.Context(), in)()
+			hasTurn.Store(true)
+		}()
+		time.Sleep(time.Minute)
+		if hasTurn.Load() {
+			t.Error("the second did not wait")
+		}
+		unlockFirst()
+		time.Sleep(time.Second)
+		if !hasTurn.Load() {
+			t.Error("the second still waits")
+		}
+	})
 }

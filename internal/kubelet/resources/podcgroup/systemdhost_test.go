@@ -15,31 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// underSystemd reports whether this process runs in a private systemd host. If not, it reruns the
-// test in one.
-func underSystemd(t *testing.T) bool {
-	t.Helper()
-	const mark = "HOLDFAST_TEST_UNDER_SYSTEMD"
-	if os.Getenv(mark) != "" {
-		return true
-	}
-	testenv.Need(t, "root", systemdhost.Systemd)
-	host := &systemdhost.Host{Dir: t.TempDir(), JoinCgroup: true}
-	err := host.Boot(t.Context())
-	if err == nil {
-		_, err = host.Run(t.Context(), "env", mark+"=1", os.Args[0], "-test.run=^"+t.Name()+"$")
-	}
-	if err := errors.Join(err, host.CutPower(t.Context())); err != nil {
-		t.Fatalf("%v\n%s", err, host.Logs())
-	}
-	return false
-}
-
 func TestSystemd(t *testing.T) {
-	if !underSystemd(t) {
+	if !systemdhost.Inside(t) {
 		return
 	}
 	must := func(err error) {
