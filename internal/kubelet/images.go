@@ -5,6 +5,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 )
@@ -34,3 +35,7 @@ func (k *Kubelet) ImportedImage(ctx context.Context, name string) (*runtimeapi.I
 func (k *Kubelet) RetainImages(images func() (names []string, known bool)) {
 	k.pods.retainedImages = images
 }
+
+// SetImageUsers makes garbage collection keep the images that workloads need while they have no pod. It must be
+// called before Run.
+func (k *Kubelet) SetImageUsers(users imagegc.Users) { k.reclaim.images.SetUsers(users) }

@@ -74,6 +74,7 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		Statuses:          pods.statuses,
 		Known:             pods.loop.Synced(),
 		Images:            images.DeleteUnused,
+		IdleImage:         images.DeleteIdle,
 		Containers:        func(ctx context.Context) error { return removeDeadContainers(ctx, e, pods) },
 		ReleaseMemory:     debug.FreeOSMemory,
 		Kill:              resources.cgroups.Kill,

@@ -97,6 +97,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if err := n.sources.connectWriters(n.api); err != nil {
 		return nil, err
 	}
+	n.kubelet.SetImageUsers(n.imageUsers)
 	n.imageLists = newImageLists(env, n.runtime, n.sources)
 	n.archives = newArchives(env, n.runtime, n.sources, n.imageLists)
 	n.snapshots = newSnapshotWriter(env, n.api, n.storage)

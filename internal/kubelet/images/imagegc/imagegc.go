@@ -6,8 +6,11 @@
 // pinned it. Nothing is removed until the desired pods are known. As in the upstream kubelet, last
 // use is tracked only since startup, with a resolution of one period.
 //
-// Goroutines: Run collects on a timer and starts no others. DeleteUnused runs in its caller's
-// goroutine and is serialized with Run.
+// An image is idle if no pod uses it now, but one will: for example that of a CronJob between its runs. Only a
+// standalone node knows that; see [Collector.SetUsers]. An idle image is removed only to prevent an eviction.
+//
+// Goroutines: Run collects on a timer and starts no others. DeleteUnused and DeleteIdle run in their caller's
+// goroutine and are serialized with Run.
 package imagegc
 
 import (
@@ -64,7 +67,8 @@ type Config struct {
 
 // A Collector garbage collects images.
 type Collector struct {
-	cfg Config
+	cfg   Config
+	users Users // may be nil
 
 	// sem is a lock whose wait can be canceled. It contains one token while no collection runs, and
 	// guards records.
@@ -106,14 +110,22 @@ func New(cfg Config) *Collector {
 	return c
 }
 
-// errNotSynced is returned when images cannot be collected because the desired pods are not known
+// Users returns a function that reports whether a workload needs an image, given the image's ID, tags and
+// digests. It returns [ErrNotSynced] until it knows the workloads.
+type Users func(ctx context.Context) (hasUser func(refs []string) bool, err error)
+
+// SetUsers makes the Collector keep idle images. It must be called before Run. users is called only when there is an
+// image to remove.
+func (c *Collector) SetUsers(users Users) { c.users = users }
+
+// ErrNotSynced is returned when images cannot be collected because the desired pods are not known
 // yet.
-var errNotSynced = errors.New("pod sources have not synced yet")
+var ErrNotSynced = errors.New("pod sources have not synced yet")
 
 // errTooFull is returned when the removal of all unused images frees too little space.
 var errTooFull = errors.New("the image filesystem is too full")
 
-// syncRetryInterval is the delay before a retry after errNotSynced.
+// syncRetryInterval is the delay before a retry after ErrNotSynced.
 const syncRetryInterval = time.Second
 
 // Run collects immediately and then once per period, until ctx is done.
@@ -125,7 +137,7 @@ func (c *Collector) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, errNotSynced):
+		case errors.Is(err, ErrNotSynced):
 			wait = syncRetryInterval
 		case err == nil && failing:
 			c.cfg.Log.Info("image garbage collection recovered")
@@ -189,8 +201,28 @@ func (c *Collector) DeleteUnused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.free(ctx, removable(candidates, c.cfg.Policy.MinAge, now), math.MaxInt64, bySpace)
+	_, err = c.freeUnused(ctx, removable(candidates, c.cfg.Policy.MinAge, now), math.MaxInt64, bySpace)
 	return err
+}
+
+// DeleteIdle removes the least recently used image that DeleteUnused leaves, and reports whether it has removed one.
+// It works even if the users of images are unknown. It may be called concurrently with Run.
+func (c *Collector) DeleteIdle(ctx context.Context) (removed bool, err error) {
+	if c.users == nil {
+		return false, nil
+	}
+	release, err := c.acquire(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	now := time.Now()
+	candidates, err := c.scan(ctx, now)
+	if err != nil {
+		return false, err
+	}
+	freed, err := c.free(ctx, removable(candidates, c.cfg.Policy.MinAge, now), 1, bySpace)
+	return freed > 0, err
 }
 
 // acquire waits until no other collection runs.
@@ -216,7 +248,7 @@ func (c *Collector) collect(ctx context.Context) error {
 		return err
 	}
 	old, candidates := tooOld(candidates, c.cfg.Policy.MaxAge, now)
-	if _, err := c.free(ctx, old, math.MaxInt64, byAge); err != nil {
+	if _, err := c.freeUnused(ctx, old, math.MaxInt64, byAge); err != nil {
 		return fmt.Errorf("remove images unused for %v: %w", c.cfg.Policy.MaxAge, err)
 	}
 	return c.freeSpace(ctx, candidates, now)
@@ -238,7 +270,7 @@ func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now t
 	if excess == 0 {
 		return nil
 	}
-	freed, err := c.free(ctx, removable(candidates, c.cfg.Policy.MinAge, now), excess, bySpace)
+	freed, err := c.freeUnused(ctx, removable(candidates, c.cfg.Policy.MinAge, now), excess, bySpace)
 	if err != nil {
 		return fmt.Errorf("free space on the image filesystem: freed %d of %d bytes: %w", freed, excess, err)
 	}
@@ -256,7 +288,7 @@ func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now t
 func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error) {
 	desired, known := c.cfg.DesiredImages()
 	if !known {
-		return nil, errNotSynced
+		return nil, ErrNotSynced
 	}
 	images, err := c.cfg.Runtime.Images(ctx)
 	if err != nil {
@@ -283,6 +315,19 @@ func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error
 	var candidates []candidate
 	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now})
 	return candidates, nil
+}
+
+// freeUnused is like free, but keeps the idle images.
+func (c *Collector) freeUnused(ctx context.Context, candidates []candidate, bytes int64, why string) (freed int64, err error) {
+	if c.users == nil || len(candidates) == 0 {
+		return c.free(ctx, candidates, bytes, why)
+	}
+	hasUser, err := c.users(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("check which images workloads use: %w", err)
+	}
+	unused := slices.DeleteFunc(slices.Clone(candidates), func(image candidate) bool { return hasUser(image.refs) })
+	return c.free(ctx, unused, bytes, why)
 }
 
 // free removes images until the given number of bytes is freed. It continues past images that

@@ -221,7 +221,7 @@ func TestWaitsForAllSources(t *testing.T) {
 		r := start(t, m, Policy{})
 		r.after(10 * time.Minute)
 		r.wantGone("")
-		if err := r.DeleteUnused(t.Context()); !errors.Is(err, errNotSynced) {
+		if err := r.DeleteUnused(t.Context()); !errors.Is(err, ErrNotSynced) {
 			t.Errorf("DeleteUnused = %v, want an error", err)
 		}
 		m.do(func() { m.unknown, m.desired = false, []string{"a"} })

@@ -16,10 +16,11 @@ type history struct {
 	preexisting bool      // it was found by the first scan, so its true age is unknown
 }
 
-// A candidate is an unused image.
+// A candidate is an image that no pod uses.
 type candidate struct {
 	history
 	id   string
+	refs []string // the ID, tags and digests
 	size int64
 }
 
@@ -46,7 +47,8 @@ func survey(old map[string]history, v view) (records map[string]history, candida
 		}
 		records[image.GetId()] = r
 		if !retained && !image.GetPinned() {
-			candidates = append(candidates, candidate{history: r, id: image.GetId(), size: int64(image.GetSize())})
+			refs := slices.Concat([]string{image.GetId()}, image.GetRepoTags(), image.GetRepoDigests())
+			candidates = append(candidates, candidate{history: r, id: image.GetId(), refs: refs, size: int64(image.GetSize())})
 		}
 	}
 	slices.SortFunc(candidates, func(a, b candidate) int {

@@ -138,6 +138,9 @@ type Config struct {
 	// Images removes unused images and Containers removes exited containers. They may block, and
 	// are called from one goroutine.
 	Images, Containers func(ctx context.Context) error
+	// IdleImage removes one image that a workload needs but no pod uses now, and reports whether there was one. It
+	// is called like Images, if that has not freed enough. Optional.
+	IdleImage func(ctx context.Context) (removed bool, err error)
 	// ReleaseMemory returns this process's unused memory to the kernel. Optional.
 	ReleaseMemory func()
 	// ThrottleMemory stops the growth of a pod that is evicted at a hard memory threshold. Optional.

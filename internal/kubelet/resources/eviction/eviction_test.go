@@ -441,6 +441,41 @@ func TestSoftThreshold(t *testing.T) {
 	})
 }
 
+// The disk has 1000 bytes, of which pods use 350.
+func TestIdleImagesAreTheLastResort(t *testing.T) {
+	const reclaim, idle = "changed, remove containers, remove images", ", remove an idle image"
+	for name, test := range map[string]struct {
+		unused, idle, others int64
+		want                 string
+	}{
+		"unused images are enough": {unused: 300, idle: 300, want: reclaim},
+		"one of three is enough":   {idle: 300, others: 300, want: reclaim + idle},
+		"all are not enough":       {idle: 10, others: 630, want: reclaim + idle + ", Evicted grows disrupted=true, kill grows in 1s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHost(subjectOf("grows", volume(350, 1)))
+				h.devices[imageDir] = h.devices[nodeDir]
+				removeIdle := func(context.Context) (removed bool, _ error) {
+					h.do(func() {
+						size := min(test.idle, 100)
+						if removed = size > 0; removed {
+							h.say("remove an idle image")
+							test.idle -= size
+							h.others -= size
+						}
+					})
+					return removed, nil
+				}
+				r := start(t, h, hard("nodefs.available", "10%"), func(c *Config) { c.IdleImage = removeIdle })
+				r.after(time.Second, "")
+				h.do(func() { h.unused, h.others = test.unused, test.idle+test.others })
+				r.after(19*time.Second, "DiskPressure", strings.Split(test.want, ", ")...)
+			})
+		})
+	}
+}
+
 func TestDiskIsLow(t *testing.T) {
 	for name, test := range map[string]struct {
 		oneDisk bool

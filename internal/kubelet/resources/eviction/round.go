@@ -90,6 +90,9 @@ func (m *Manager) relievePressure(ctx context.Context, act []int, seen observati
 
 		if m.reclaim(ctx, t.signal, l) {
 			seen, l = m.observe(ctx)
+			for t.crossed(seen, true) && m.removeIdleImage(ctx, t.signal, l) {
+				seen, l = m.observe(ctx)
+			}
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -127,6 +130,17 @@ func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) bool {
 		m.logChange("unused images", err)
 	}
 	return true
+}
+
+// removeIdleImage reports whether it has removed an image that a workload must pull again. That is the last resort
+// before an eviction.
+func (m *Manager) removeIdleImage(ctx context.Context, s Signal, l layout) bool {
+	if m.cfg.IdleImage == nil || !s.isDisk() || !l.containsImages(s) || ctx.Err() != nil {
+		return false
+	}
+	removed, err := m.cfg.IdleImage(ctx)
+	m.logChange("idle images", err)
+	return removed
 }
 
 // candidates measures the running pods and ranks them. ok is false if their usage is not known yet.
