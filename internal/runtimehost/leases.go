@@ -3,6 +3,7 @@ package runtimehost
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -91,6 +92,38 @@ func (s contentStore) abortIngest(ctx context.Context, ref string) error {
 	return nil
 }
 
+// abortIngests discards the incomplete blobs of a lease.
+func (s contentStore) abortIngests(ctx context.Context, lease string) error {
+	resources, err := s.resources(ctx, lease)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, resource := range resources {
+		if resource.kind == "ingests" {
+			errs = append(errs, s.abortIngest(ctx, resource.id))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// A leasedResource is a blob, an ingest or a snapshot that a lease keeps.
+type leasedResource struct{ id, kind string }
+
+func (s contentStore) resources(ctx context.Context, lease string) ([]leasedResource, error) {
+	response, err := s.call(ctx, leasesService+"ListResources", stringsMessage(lease))
+	if err != nil {
+		return nil, fmt.Errorf("list the resources of the lease %s: %w", lease, err)
+	}
+
+	const resourcesField, idField, typeField = 1, 1, 2
+	var resources []leasedResource
+	for _, resource := range fieldValues(response, resourcesField) {
+		resources = append(resources, leasedResource{id: stringField(resource, idField), kind: stringField(resource, typeField)})
+	}
+	return resources, nil
+}
+
 // leasedBlobs sums up the blobs of a lease.
 type leasedBlobs struct {
 	// written is the number of bytes that have been written, and total is the full size.
@@ -102,15 +135,14 @@ type leasedBlobs struct {
 // measure sums up the blobs of a lease. A pull opens the ingests of all layers that the node lacks at once, even
 // with a limit on connections, so the size is known as soon as it has the image's configuration.
 func (s contentStore) measure(ctx context.Context, lease string) (blobs leasedBlobs, err error) {
-	resources, err := s.call(ctx, leasesService+"ListResources", stringsMessage(lease))
+	resources, err := s.resources(ctx, lease)
 	if err != nil {
-		return leasedBlobs{}, fmt.Errorf("list the resources of the lease %s: %w", lease, err)
+		return leasedBlobs{}, err
 	}
 
-	const resourcesField, idField, typeField = 1, 1, 2
 	seen := map[string]bool{}
-	for _, resource := range fieldValues(resources, resourcesField) {
-		id, kind := stringField(resource, idField), stringField(resource, typeField)
+	for _, resource := range resources {
+		id, kind := resource.id, resource.kind
 		digest := id[strings.LastIndexAny(id, "-@")+1:] // an ingest is named like layer-DIGEST
 		if (kind != "content" && kind != "ingests") || seen[digest] {
 			continue

@@ -150,8 +150,13 @@ func (h *Host) trackPull(ctx context.Context, method string, req, reply any, con
 	measuring, stopMeasuring := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() { h.measurePull(measuring, store, p) })
+	leased := metadata.AppendToOutgoingContext(ctx, "containerd-lease", p.lease)
 	attempt := func() error {
-		return invoke(metadata.AppendToOutgoingContext(ctx, "containerd-lease", p.lease), method, req, reply, conn, opts...)
+		err := invoke(leased, method, req, reply, conn, opts...)
+		if !isRangeRejected(err) || !h.discardPartialLayers(ctx, store, p) {
+			return err
+		}
+		return invoke(leased, method, req, reply, conn, opts...)
 	}
 	written := func() (int64, error) {
 		ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
@@ -200,6 +205,24 @@ func resume(ctx context.Context, attempt func() error, written func() (int64, er
 func mayResume(pullErr error) bool {
 	isRateLimit := strings.Contains(pullErr.Error(), "429 Too Many Requests")
 	return !isRateLimit && !isDiskFull(pullErr) && !failedCommit.MatchString(pullErr.Error())
+}
+
+// isRangeRejected reports whether the registry cannot send the rest of a layer. Every later attempt to resume that
+// layer would fail alike.
+func isRangeRejected(pullErr error) bool {
+	return pullErr != nil && strings.Contains(pullErr.Error(), ": 416 ")
+}
+
+// discardPartialLayers makes the next attempt of a pull begin its incomplete layers again, and reports whether it
+// has succeeded. Releasing the lease would not be enough, because containerd collects garbage later.
+func (h *Host) discardPartialLayers(ctx context.Context, store contentStore, p *pull) bool {
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+	defer cancel()
+	err := store.abortIngests(ctx, p.lease)
+	if err != nil {
+		h.cfg.Log.Warn("cannot discard the layers that the registry does not resume", "image", p.image, "err", err)
+	}
+	return err == nil
 }
 
 func isDiskFull(pullErr error) bool {

@@ -138,6 +138,21 @@ func TestPullResumes(t *testing.T) {
 	testkit.Must(t, conn.Close())
 }
 
+func TestPullRestartsALayerThatCannotBeResumed(t *testing.T) {
+	p := newPuller(t, "ranges")
+	image := p.publish("large", largeLayer)
+	speedUp := p.registry.SlowDown("large")
+	_, interrupt := p.begin(image)
+	interrupt()
+	speedUp()
+
+	p.registry.RejectRanges()
+	testkit.Must(t, p.pull(t.Context(), image))
+	if got := p.registry.Restarts("large"); got != 1 {
+		t.Errorf("got %d blobs that began again, want 1", got)
+	}
+}
+
 func TestPullDiscardsADamagedLayer(t *testing.T) {
 	p := newPuller(t, "damaged")
 	image := p.publish("large", largeLayer)

@@ -33,9 +33,11 @@ type Registry struct {
 
 	mu     sync.Mutex // guards the fields below
 	status int
-	pulls  map[string]int             // by repository
-	starts map[string]map[string]int  // the requests for a whole blob, by repository and digest
-	slow   map[string]<-chan struct{} // by repository; closed when it is fast again
+	// rejectsRanges makes every request for a part of a blob fail.
+	rejectsRanges bool
+	pulls         map[string]int             // by repository
+	starts        map[string]map[string]int  // the requests for a whole blob, by repository and digest
+	slow          map[string]<-chan struct{} // by repository; closed when it is fast again
 }
 
 // New returns an empty Registry.
@@ -63,6 +65,13 @@ func (r *Registry) Fail(status int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.status = status
+}
+
+// RejectRanges makes 416 the response to each request for the rest of a blob, as in go-containerregistry's server.
+func (r *Registry) RejectRanges() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.rejectsRanges = true
 }
 
 // Pulls returns how much of the Allowance a repository has used.
@@ -130,14 +139,20 @@ func (r *Registry) serveBlob(w http.ResponseWriter, req *http.Request, repositor
 	}
 
 	r.mu.Lock()
-	fast := r.slow[repository]
-	if first := req.Header.Get("Range"); first == "" || strings.HasPrefix(first, "bytes=0-") {
+	fast, rejectsRanges := r.slow[repository], r.rejectsRanges
+	first := req.Header.Get("Range")
+	isWhole := first == "" || strings.HasPrefix(first, "bytes=0-")
+	if isWhole {
 		if r.starts[repository] == nil {
 			r.starts[repository] = map[string]int{}
 		}
 		r.starts[repository][path.Base(req.URL.Path)]++
 	}
 	r.mu.Unlock()
+	if rejectsRanges && !isWhole {
+		w.WriteHeader(http.StatusRequestedRangeNotSatisfiable)
+		return
+	}
 
 	blob := &pacedReader{Reader: bytes.NewReader(stored.Body.Bytes())}
 	blob.wait = func(n int) error {
