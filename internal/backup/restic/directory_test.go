@@ -59,9 +59,14 @@ func TestStartsForDirectory(t *testing.T) {
 		testkit.Must(t, err)
 		return stored
 	}
+	removeStaleLocks := func() {
+		t.Helper()
+		_, err := client.RemoveStaleLocks(ctx)
+		testkit.Must(t, err)
+	}
 
 	compareLists(0)
-	testkit.Must(t, client.RemoveStaleLocks(ctx))
+	removeStaleLocks()
 	wantStarts("opening", "snapshots")
 
 	first := storeFile(client)
@@ -86,7 +91,7 @@ func TestStartsForDirectory(t *testing.T) {
 	wantStarts("after another client's backup", "snapshots")
 
 	testkit.WriteFile(t, cfg.Dir+"/locks/unknown", "")
-	testkit.Must(t, client.RemoveStaleLocks(ctx))
+	removeStaleLocks()
 	wantStarts("with a file among the locks", "list")
 
 	testkit.Must(t, os.Rename(cfg.Dir, dir+"/gone"))

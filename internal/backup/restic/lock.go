@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,18 +90,19 @@ func (c *Client) ownerOf(l lock) owner {
 	}
 }
 
-// RemoveStaleLocks removes the locks of processes that no longer exist.
-func (c *Client) RemoveStaleLocks(ctx context.Context) error {
+// RemoveStaleLocks removes the locks of processes that no longer exist. If an exclusive lock remains, for which a
+// backup would wait, it describes the owner of that lock.
+func (c *Client) RemoveStaleLocks(ctx context.Context) (lockedBy string, _ error) {
 	if ids, ok := c.fileIDs(ctx, "locks"); ok && len(ids) == 0 {
-		return nil
+		return "", nil
 	}
 
 	var list bytes.Buffer
 	if err := c.run(ctx, call{args: []string{"list", "--no-lock", "--quiet", "locks"}, stdout: &list}); err != nil {
-		return err
+		return "", err
 	}
 	if list.Len() == 0 {
-		return nil
+		return "", nil
 	}
 	ids := strings.Fields(list.String())
 	firstSeen := recordLocks(c.cfg.SeenLocksFile, ids, time.Now())
@@ -116,11 +118,13 @@ func (c *Client) RemoveStaleLocks(ctx context.Context) error {
 		locks = append(locks, l)
 	}
 
-	args := unlockArgs(locks, time.Now())
-	if args == nil {
-		return nil
+	if args := unlockArgs(locks, time.Now()); args != nil {
+		return "", c.run(ctx, call{args: args})
 	}
-	return c.run(ctx, call{args: args})
+	if i := slices.IndexFunc(locks, func(l lock) bool { return l.Exclusive }); i >= 0 {
+		return fmt.Sprintf("process %d on the host %+q", locks[i].PID, locks[i].Hostname), nil
+	}
+	return "", nil
 }
 
 // unlockArgs returns the restic command that removes stale locks and no other lock, or nil if no command

@@ -56,7 +56,12 @@ func (u *job) openRepository(ctx context.Context) error {
 	if err := nodeaccess.WithLock(ctx, u.Node, nodeaccess.CommitLock, func() error { return u.findRepository(ctx) }); err != nil {
 		return err
 	}
-	return u.restic.RemoveStaleLocks(ctx)
+	lockedBy, err := u.restic.RemoveStaleLocks(ctx)
+	if lockedBy != "" {
+		u.Progress.Step(fmt.Sprintf("waiting for %s, which has locked the repository; if no restic uses the repository any more, run %q",
+			lockedBy, u.Node.Holdfast("restic", "unlock").Flag("--remove-all")))
+	}
+	return err
 }
 
 // findRepository lists the repository. It creates the repository only if the node has never found a
@@ -127,7 +132,7 @@ func (u *job) withLock(ctx context.Context, command func() error) error {
 	if err := command(); !errors.Is(err, restic.ErrLocked) {
 		return err
 	}
-	if err := u.restic.RemoveStaleLocks(ctx); err != nil {
+	if _, err := u.restic.RemoveStaleLocks(ctx); err != nil {
 		return err
 	}
 	return command()

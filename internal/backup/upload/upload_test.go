@@ -248,6 +248,20 @@ func TestInterruptedRunLeavesNoBackup(t *testing.T) {
 	}
 }
 
+func TestRunSaysThatItWaitsForALock(t *testing.T) {
+	h := newHost(t)
+	h.backUp()
+	testkit.WriteFile(t, h.Settings.Backups.Repository+"/locks/other", "") // Without a file, the node does not query restic.
+	h.HookRestic(`case "$*" in
+list*locks*) echo other; exit;;
+cat*other*) echo '{"exclusive": true, "hostname": "laptop", "pid": 7}'; exit;;
+esac`)
+
+	steps := &backuphost.Steps{T: t}
+	h.mustRun(Config{Progress: steps})
+	steps.Want(`waiting for process 7 on the host "laptop", which has locked the repository`)
+}
+
 func TestScheduledRunPassesOverAPartOfAnotherRun(t *testing.T) {
 	h := newHost(t)
 	h.AddClaim(media, "first")
