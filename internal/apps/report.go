@@ -165,6 +165,7 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 
 	problems = append(problems, a.skippedChecks()...)
 	problems = append(problems, a.leftBehindProblems()...)
+	problems = append(problems, a.updateProblems()...)
 
 	// A correction that fails the checks leaves the failed revision in place, so it stays reported.
 	switch obstacle := a.obstacle(f); {

@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -33,13 +36,27 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 		return nil, err
 	}
 
-	updates, err := c.findUpdates(ctx, &p)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("application %s is unchanged: %w", name, err)
-	case suspended != nil && !opts.DryRun && len(updates) > 0:
+	updates, err := c.update(ctx, name, p, opts)
+	if err == nil && suspended != nil && !opts.DryRun && len(updates) > 0 {
 		return nil, fmt.Errorf("application %s: %w", name, suspended)
-	case p.dryRun || len(p.edit.Repinned) == 0:
+	}
+	if !p.dryRun && ctx.Err() == nil {
+		// This fails only if the application has been removed meanwhile, or the agent stops.
+		_ = c.with(ctx, name, func(_ context.Context, a *application) error {
+			a.noteUpdate(err)
+			return nil
+		})
+	}
+	return updates, err
+}
+
+// update finds the tags that have moved and, unless the plan is a dry run, applies them.
+func (c *Controller) update(ctx context.Context, name string, p plan, opts control.UpdateOptions) ([]control.ImageUpdate, error) {
+	updates, err := c.findUpdates(ctx, &p)
+	if err != nil {
+		return nil, fmt.Errorf("application %s is unchanged: %w", name, err)
+	}
+	if p.dryRun || len(p.edit.Repinned) == 0 {
 		return updates, nil
 	}
 
@@ -49,6 +66,35 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 		}
 		return planUpdate(a, opts)
 	})
+}
+
+// noteUpdate records the result of an update for "holdfast status", because cron discards the command's output.
+func (a *application) noteUpdate(err error) {
+	if err == nil {
+		a.UpdateFailure = nil
+		return
+	}
+	failure := &revision.UpdateFailure{Since: time.Now(), Message: err.Error(), Images: a.Active.Images}
+	if a.updateHasFailed() {
+		failure.Since = a.UpdateFailure.Since
+	}
+	a.UpdateFailure = failure
+}
+
+// updateHasFailed reports whether the last update has failed, and the application has kept its images since.
+func (a *application) updateHasFailed() bool {
+	return a.UpdateFailure != nil && a.Active != nil && slices.Equal(a.UpdateFailure.Images, a.Active.Images)
+}
+
+// updateProblems warns of a failed update, unless the application is stopped or paused, and could not be updated.
+func (a *application) updateProblems() []health.Problem {
+	if !a.updateHasFailed() || a.isSuspended() {
+		return nil
+	}
+	remedy := fmt.Sprintf("once the cause is gone, run %q", shellword.Command("holdfast update", a.name))
+	p := a.placeOf(health.Object{}).Warning(health.UpdateFailed, "", "the last update of images failed: "+a.UpdateFailure.Message, remedy)
+	p.Since = a.UpdateFailure.Since
+	return []health.Problem{p}
 }
 
 func planUpdate(a *application, opts control.UpdateOptions) plan {

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"net/http"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -45,7 +46,10 @@ func TestCommandsCoverCronJobs(t *testing.T) {
 
 	n.publish("2")
 	n.wantResult("update --dry-run", 0, "nightly", movingTag)
-	n.wantResult("update", 0, "nightly", movingTag)
+	n.status.Store(http.StatusForbidden)
+	n.wantResult("update", 1, "Secret default/login")
+	n.status.Store(0)
+	n.repair(health.UpdateFailed, "nightly")
 	n.kubectl("create", "job", "second", "--from", "cronjob/nightly")
 	n.awaitOutput("kubectl exec job/second -- /demo env", "VERSION=2")
 }

@@ -242,3 +242,38 @@ func TestAdoption(t *testing.T) {
 		})
 	})
 }
+
+// failingPulls is a kubelet whose first pulls fail.
+type failingPulls struct {
+	oneImage
+	err             error
+	failures, pulls int
+}
+
+func (k *failingPulls) PrefetchImage(ctx context.Context, r Request) (*runtimeapi.Image, error) {
+	if k.pulls++; k.pulls <= k.failures {
+		return nil, k.err
+	}
+	return k.oneImage.PrefetchImage(ctx, r)
+}
+
+func TestLatestRetriesBriefly(t *testing.T) {
+	for name, test := range map[string]struct {
+		status          string
+		failures, pulls int
+		want            string
+	}{
+		"a moment of throttling": {"429 Too Many Requests", 2, 3, digest("1")},
+		"a lasting limit":        {"429 Too Many Requests", 100, maxLatestAttempts, ""},
+		"a rejection":            {"401 Unauthorized", 1, 1, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			k := &failingPulls{err: errors.New("unexpected status: " + test.status), failures: test.failures}
+			p := New(Config{Enabled: true, Kubelet: k, Log: slog.New(slog.DiscardHandler)})
+			got, err := p.Latest(t.Context(), Request{Container: v1.Container{Image: "app"}})
+			if got != test.want || (err == nil) != (got != "") || k.pulls != test.pulls {
+				t.Errorf("%s: got %q, %v after %d pulls, want %q after %d", name, got, err, k.pulls, test.want, test.pulls)
+			}
+		})
+	}
+}

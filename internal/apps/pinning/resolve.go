@@ -7,13 +7,23 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
+)
+
+// An update is not repeated later, so it waits 11 to 22 seconds for a registry that throttles or is overloaded.
+const (
+	maxLatestAttempts = 5
+	minLatestBackoff  = 2 * time.Second
+	maxLatestBackoff  = 8 * time.Second
 )
 
 // SameImage reports whether a reference, as written in a pod, names an imported image. imported is fully
@@ -89,7 +99,16 @@ func (p *Pinner) latest(ctx context.Context, r Request, remote func(context.Cont
 	if imported != nil {
 		return p.digestOf(image, imported), nil
 	}
-	return remote(ctx, r)
+	for attempt := 1; ; attempt++ {
+		digest, err := remote(ctx, r)
+		if err == nil || attempt == maxLatestAttempts || !pullerror.MayBeBrief(err) {
+			return digest, err
+		}
+		p.cfg.Log.Warn("cannot resolve a tag; retrying", "image", image, "err", err)
+		if !retry.Sleep(ctx, retry.JitteredBackoff(attempt, minLatestBackoff, maxLatestBackoff)) {
+			return "", err
+		}
+	}
 }
 
 // pullTag pulls a tag, and returns its digest. It fails during an outage of the registry, because the local
@@ -111,11 +130,15 @@ func (p *Pinner) lookUpTag(ctx context.Context, r Request) (string, error) {
 		local, _ := p.cfg.Kubelet.LocalImage(ctx, imagepin.Reference(image, digest)) // an error recurs below
 		return local != nil
 	}}
-	for _, c := range p.cfg.Kubelet.PullCredentials(ctx, r) {
+	credentials := p.cfg.Kubelet.PullCredentials(ctx, r)
+	for _, c := range credentials {
 		query.Credentials = append(query.Credentials, c.Auth)
 	}
 	target, err := p.cfg.LookUp(ctx, query)
 	if err != nil {
+		for _, c := range credentials { // Each has been tried.
+			err = pullerror.WithCredentials(err, c.Origin)
+		}
 		return "", err
 	}
 

@@ -78,6 +78,8 @@ type Record struct {
 	ReturnedAt time.Time `json:"returnedAt,omitzero"`
 	// RejectedImages has, for each tag, the digests that were rolled back since its last good update.
 	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
+	// UpdateFailure is set from a "holdfast update" that has failed until one succeeds.
+	UpdateFailure *UpdateFailure `json:"updateFailure,omitempty"`
 	// Listening are the workloads that accepted connections at the end of their last good trial.
 	Listening []health.Object `json:"listening,omitempty"`
 	// Repair is set from a pause until nothing is left of what kubectl has changed during it.
@@ -100,6 +102,15 @@ type Record struct {
 	Restarts map[string]string `json:"restarts,omitempty"`
 	// Reconfigurations are the changes of the application's ConfigMaps and Secrets that have not run yet.
 	Reconfigurations []rollout.Reconfiguration `json:"reconfigurations,omitempty"`
+}
+
+// An UpdateFailure is an update of images that has left the application unchanged.
+type UpdateFailure struct {
+	// Since is when the updates began to fail, and Message is the latest cause.
+	Since   time.Time `json:"since"`
+	Message string    `json:"message"`
+	// Images are those of the applied revision at that time. The failure says nothing about other images.
+	Images []string `json:"images"`
 }
 
 // A Merge is the end of an application whose documents have all moved to another.

@@ -3,7 +3,9 @@
 package pullerror
 
 import (
+	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,6 +39,45 @@ func IsRejection(err error) bool {
 	}
 	failures := strings.Split(endpoints, endpointSeparator)
 	return !hasMirrors || rejection.MatchString(failures[len(failures)-1])
+}
+
+// denial matches the status codes 401 and 403, and the words into which the runtimes translate them.
+var denial = regexp.MustCompile(`(^| )40[13]( [A-Z(]|: )|authorization failed|access denied| (unauthorized|denied): `)
+
+// credentialsNote matches what WithCredentials adds.
+var credentialsNote = regexp.MustCompile(` \(access was denied to the credentials from ([^()]+)\)`)
+
+// WithCredentials names the origin of the credentials of a request in its error, if the error denies access.
+// An expired login looks like a private image otherwise.
+func WithCredentials(err error, origin string) error {
+	return fmt.Errorf("%w%s", err, CredentialsNote(err.Error(), origin))
+}
+
+// CredentialsNote returns the text that [WithCredentials] appends to a message, which may be empty.
+func CredentialsNote(message, origin string) string {
+	if origin == "" || !denial.MatchString(message) {
+		return ""
+	}
+	return " (access was denied to the credentials from " + origin + ")"
+}
+
+// DeniedCredentials returns the origins that [WithCredentials] has added to a message.
+func DeniedCredentials(message string) (origins []string) {
+	for _, match := range credentialsNote.FindAllStringSubmatch(message, -1) {
+		if !slices.Contains(origins, match[1]) {
+			origins = append(origins, match[1])
+		}
+	}
+	return origins
+}
+
+// hiccup matches the status codes of an overloaded server, and a connection that has ended too early.
+var hiccup = regexp.MustCompile(`(^| )(408|50[0234])( [A-Z(]|: )|connection reset by peer|[: ]EOF($|[ ;\n])`)
+
+// MayBeBrief reports whether the registry has throttled or dropped a request, so that an attempt a few seconds
+// later may succeed.
+func MayBeBrief(err error) bool {
+	return rateLimit.MatchString(err.Error()) || (hiccup.MatchString(err.Error()) && !IsRejection(err))
 }
 
 // rateLimit matches the status code 429, and the registry's error code for it.

@@ -2,6 +2,7 @@ package pullerror
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 )
@@ -77,6 +78,44 @@ func TestBackoffStaysShortWithoutARateLimit(t *testing.T) {
 	} {
 		if got := Backoff(100, errors.New(message)); got > maxBackoff {
 			t.Errorf("%s: got %v, want at most %v", message, got, maxBackoff)
+		}
+	}
+}
+
+func TestMayBeBrief(t *testing.T) {
+	for message, want := range map[string]bool{
+		status + "429 Too Many Requests":                    true,
+		status + "502 Bad Gateway":                          true,
+		status + "503 Service Unavailable":                  true,
+		`GET "https://a/token": response status code 503: `: true,
+		resolving + `Head "https://reg.example/v2/": EOF`:   true,
+		interrupted:                 true,
+		status + "401 Unauthorized": false,
+		unreachable:                 false,
+		WithEndpoints(notFound, []Endpoint{{"mirror.example", "503 Service Unavailable"}, {"reg.example", "404 Not Found"}}): false,
+	} {
+		if got := MayBeBrief(errors.New(message)); got != want {
+			t.Errorf("%s: got %t, want %t", message, got, want)
+		}
+	}
+}
+
+func TestDeniedCredentials(t *testing.T) {
+	const origin = "images.credentials[0].passwordFile"
+	for message, want := range map[string]string{
+		status + "401 Unauthorized": origin,
+		resolving + "failed to authorize: failed to fetch oauth token: unexpected status: 403 Forbidden": origin,
+		`GET "https://reg.example/token": response status code 403: Forbidden`:                           origin,
+		status + "429 Too Many Requests": "",
+		notFound:                         "",
+		interrupted:                      "",
+	} {
+		err := WithCredentials(errors.New(message), origin)
+		if got := strings.Join(DeniedCredentials(errors.Join(err, err).Error()), ","); got != want {
+			t.Errorf("%s: got %q, want %q", message, got, want)
+		}
+		if IsRejection(err) != IsRejection(errors.New(message)) {
+			t.Errorf("%s: the note changes whether it is a rejection", message)
 		}
 	}
 }

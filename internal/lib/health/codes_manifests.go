@@ -28,6 +28,8 @@ const (
 	RolledBack Code = "RolledBack"
 	// RolloutFailed means that an edit does not work and is not rolled back, usually because it may have changed data.
 	RolloutFailed Code = "RolloutFailed"
+	// UpdateFailed means that the last "holdfast update" of an application has failed, so the application keeps its old images.
+	UpdateFailed Code = "UpdateFailed"
 	// SecretFileReadable means that every user of the host can read a file that contains a Secret in plain text.
 	SecretFileReadable Code = "SecretFileReadable"
 	// StaticPodNotStopped means that an application is stopped, but a static pod in its files or on its claims is not.

@@ -148,6 +148,7 @@ var knownCodes = []Code{
 	TargetPortMissing,
 	TargetPortRefused,
 	UnplannedReboot,
+	UpdateFailed,
 	UpgradeFailed,
 	VolumeDiskMissing,
 	VolumeFailed,

@@ -1,6 +1,7 @@
 package registries
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -10,9 +11,11 @@ import (
 
 	"github.com/distribution/reference"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -197,6 +200,7 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			return invoke(ctx, method, req, reply, conn, opts...)
 		}
 		failures := endpointFailures{logFile: logFile, image: name}
+		var denials string
 		for _, auth := range a.attempts(reference.Domain(name), reference.Path(name), pull.GetAuth()) {
 			attempt := proto.CloneOf(pull)
 			attempt.Auth = auth
@@ -205,10 +209,28 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			if err == nil || ctx.Err() != nil {
 				return err
 			}
-			failures.collect(Endpoint{URL: auth.GetServerAddress()}.host())
+			host := Endpoint{URL: auth.GetServerAddress()}.host()
+			failures.collect(host)
+			denials += pullerror.CredentialsNote(cmp.Or(failures.causes[host], err.Error()), a.originOf(auth, pull.GetAuth()))
 		}
-		return withRemedy(failures.addTo(err), reference.Domain(name))
+		s := status.Convert(withRemedy(failures.addTo(err), reference.Domain(name)))
+		return status.Error(s.Code(), s.Message()+denials)
 	}
+}
+
+// originOf says where the credentials of an attempt are configured. It returns "" if the attempt is anonymous, or has
+// the credentials that the kubelet has given, which the kubelet names itself.
+func (a Access) originOf(auth, given *runtimeapi.AuthConfig) string {
+	if auth.GetPassword() == given.GetPassword() && auth.GetIdentityToken() == given.GetIdentityToken() {
+		return ""
+	}
+	host := Endpoint{URL: auth.GetServerAddress()}.host()
+	for _, l := range a.cfg.logins() {
+		if l.isFor(host) && l.password == auth.GetPassword() && l.identityToken == auth.GetIdentityToken() {
+			return l.origin
+		}
+	}
+	return a.cfg.RegistriesFile
 }
 
 // Problems returns a warning for each mirror that receives the node's credentials for a registry by

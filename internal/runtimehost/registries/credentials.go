@@ -146,33 +146,41 @@ func parseDockerConfig(path string, data []byte) (map[string]login, error) {
 	return logins, nil
 }
 
+const dockerConfigSetting = "images.dockerConfigFile"
+
+func passwordSetting(index int) string {
+	return fmt.Sprintf("images.credentials[%d].passwordFile", index)
+}
+
 // A scopedLogin is a login for the images below a path on some hosts.
 type scopedLogin struct {
 	login
 	hosts string // a host, or a pattern with wildcards
 	path  string // a prefix of repositories; may be empty
+	// origin is the setting that has the login.
+	origin string
 }
 
 // logins reads the node's credentials, and returns those with the longest path first. It skips unreadable
 // files, which Secrets reports.
 func (c Config) logins() []scopedLogin {
 	var all []scopedLogin
-	add := func(key string, l login) {
+	add := func(key string, l login, origin string) {
 		key = strings.TrimPrefix(key, "https://")
 		key = strings.TrimPrefix(key, "http://")
 		hosts, path, _ := strings.Cut(key, "/")
-		all = append(all, scopedLogin{l, hosts, trimAPIVersion(path)})
+		all = append(all, scopedLogin{l, hosts, trimAPIVersion(path), origin})
 	}
-	for _, cred := range c.Credentials {
+	for i, cred := range c.Credentials {
 		if password, err := cred.password(); err == nil {
-			add(cred.Registry, login{username: cred.Username, password: password})
+			add(cred.Registry, login{username: cred.Username, password: password}, passwordSetting(i))
 		}
 	}
 
 	if c.DockerConfigFile != "" {
 		_, logins, _ := readDockerConfig(c.DockerConfigFile)
 		for _, key := range slices.Sorted(maps.Keys(logins)) {
-			add(key, logins[key])
+			add(key, logins[key], dockerConfigSetting)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b scopedLogin) int { return len(b.path) - len(a.path) })
@@ -218,12 +226,12 @@ func (c Config) Secrets() ([]*v1.Secret, error) {
 				cred.Registry: map[string]string{"username": cred.Username, "password": password},
 			}})
 		}
-		add(fmt.Sprintf("images.credentials[%d].passwordFile", i), data, err)
+		add(passwordSetting(i), data, err)
 	}
 
 	if c.DockerConfigFile != "" {
 		data, _, err := readDockerConfig(c.DockerConfigFile)
-		add("images.dockerConfigFile", data, err)
+		add(dockerConfigSetting, data, err)
 	}
 	return secrets, errors.Join(errs...)
 }

@@ -168,6 +168,7 @@ func (p *provider) fetch(ctx context.Context, pod *v1.Pod, repository string) ([
 	for pattern, a := range auth {
 		entries = append(entries, entry{normalizePattern(pattern), criconfig.Credential{
 			Auth: &runtimeapi.AuthConfig{Username: a.Username, Password: a.Password}, Account: id.account,
+			Origin: "the credential provider " + p.Name,
 		}})
 	}
 	return entries, nil

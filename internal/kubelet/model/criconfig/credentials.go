@@ -21,6 +21,8 @@ import (
 // A Credential authenticates one attempt to pull an image.
 type Credential struct {
 	Auth *runtimeapi.AuthConfig
+	// Origin says where an owner can renew the credential, such as "Secret shop/login".
+	Origin string
 	// Secret or Account identifies the credential's origin. Both are nil for a credential that is available
 	// to every pod on the node. A pod that has the same origin may use the images pulled with the credential.
 	Secret  *kubeletconfig.ImagePullSecret
@@ -74,7 +76,7 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 				lastErr = fmt.Errorf("secret %s/%s: registry %q: %w", s.Namespace, s.Name, key, err)
 				continue
 			}
-			all = append(all, found{keyScope(key), Credential{Auth: auth, Secret: &kubeletconfig.ImagePullSecret{
+			all = append(all, found{keyScope(key), Credential{Auth: auth, Origin: origin(s), Secret: &kubeletconfig.ImagePullSecret{
 				UID: string(s.UID), Namespace: s.Namespace, Name: s.Name, CredentialHash: a.hash(auth),
 			}}})
 		}
@@ -88,6 +90,14 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 		out = append(out, f.Credential)
 	}
 	return out, lastErr
+}
+
+// origin describes a pull secret. Those of the node have no namespace, and the name of their file or setting.
+func origin(s *v1.Secret) string {
+	if s.Namespace == "" {
+		return s.Name
+	}
+	return "Secret " + s.Namespace + "/" + s.Name
 }
 
 // Repository returns an image's name with its registry and without its tag or digest, such as

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
@@ -86,6 +87,24 @@ func TestFallbackOfANewPod(t *testing.T) {
 				w.wantWait("main", "ErrImagePull", test.err.Error())
 			}
 		})
+	}
+}
+
+func TestFailedUpdateNamesItsCredentials(t *testing.T) {
+	w := newWorld(t, nil)
+	w.fake.AddImage(latest)
+	w.fake.Fail("PullImage", errors.New("403 Forbidden"))
+	w.pod.Spec.ImagePullSecrets = []v1.LocalObjectReference{{Name: "login"}}
+	w.secrets["login"] = &v1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "login"},
+		Type:       v1.SecretTypeDockerConfigJson,
+		Data:       map[string][]byte{v1.DockerConfigJsonKey: []byte(`{"auths": {"reg.example": {"username": "u", "password": "p"}}}`)},
+	}
+
+	_, err := w.Prefetch(t.Context(), Candidate{Pod: w.pod, Container: v1.Container{Image: latest, ImagePullPolicy: v1.PullAlways}, NoFallback: true})
+	// The message must not go on to suggest another pull policy, which an update ignores.
+	if err == nil || !strings.HasSuffix(err.Error(), "(access was denied to the credentials from Secret shop/login)") {
+		t.Errorf("got %v", err)
 	}
 }
 

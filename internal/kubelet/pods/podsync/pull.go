@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -153,7 +154,7 @@ func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, cr
 		if ctx.Err() != nil {
 			return "", nil, ctx.Err()
 		}
-		errs = append(errs, err)
+		errs = append(errs, pullerror.WithCredentials(err, credentials[i].Origin))
 	}
 	return "", nil, errors.Join(errs...)
 }
@@ -179,7 +180,7 @@ func (p *puller) fallBack(ctx context.Context, q *request, pullErr error) (pulle
 		p.reportPresent(q)
 		return toPulled(image), nil
 	}
-	if allowed {
+	if allowed && !q.noFallback { // Such a caller has chosen the policy itself.
 		pullErr = fmt.Errorf("%w (the image is present on this node; imagePullPolicy IfNotPresent would use it)", pullErr)
 	}
 	return pulled{}, p.recordFailure(q.pod, q.c, pullErr)

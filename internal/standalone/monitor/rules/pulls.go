@@ -5,6 +5,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
@@ -24,6 +25,10 @@ func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
 		return "imagePullPolicy is Never", "check the image's name, or change imagePullPolicy"
 	case reason.InvalidImageName:
 		return "invalid name", "correct the image's name, which must be in lower case"
+	}
+
+	if origins := pullerror.DeniedCredentials(w.Message); len(origins) > 0 {
+		return "access denied to the credentials from " + strings.Join(origins, " and "), "check the image's name, and renew those credentials if they have expired"
 	}
 
 	message := strings.ToLower(w.Message)
