@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -280,9 +281,16 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 		p.Message = "the " + reason.ProbeIn(event.Message) + " probe fails" // the event may quote the probe's output
 	default:
 		p.Message = event.Message
+		if deniedSysctl.MatchString(event.Message) {
+			p.Hint = "the AppArmor profile of the system container around this node denies it: on the outer host, " +
+				"upgrade to lxc-pve 6.0.5-2 or Incus 6.19, and restart the container"
+		}
 	}
 	return []health.Problem{p}
 }
+
+// deniedSysctl matches runc's error for any sandbox in an older container of Proxmox or Incus.
+var deniedSysctl = regexp.MustCompile(`open sysctl .* reopen fd \d+: permission denied`)
 
 // startupAllowance returns the longest time that a startup probe allows one of a pod's starting containers.
 // The result is at most [deadline].

@@ -219,14 +219,23 @@ func TestRemedyOfConfigError(t *testing.T) {
 	}
 }
 
+func TestDeniedSysctlHasARemedy(t *testing.T) {
+	const message = "error during container init: open sysctl net.ipv4.ip_unprivileged_port_start file: reopen fd 8: permission denied"
+	in := input(t, pod("p", "", unready("11:55")), event("p", "FailedCreatePodSandBox", "11:59", message))
+	if problems := expect(t, in, "warning PodNotReady Pod ns/p: "+message); !strings.Contains(problems[0].Hint, "lxc-pve") {
+		t.Errorf("the remedy is %q", problems[0].Hint)
+	}
+}
+
 func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 	const prefix = `Back-off pulling image "x": ErrImagePull: rpc error: code = Unknown desc = failed to pull and unpack image "x": failed to resolve reference "x": `
 	for message, want := range map[string]string{
 		prefix + `failed to do request: Head "https://reg.example/v2/app/manifests/1": dial tcp 192.0.2.1:443: connect: connection refused`: "connection refused",
 		prefix + `failed to do request: Head "https://reg.example/v2/": dial tcp: lookup reg.example on 192.0.2.53:53: no such host`:        "the registry's name does not resolve",
 		prefix + `pull access denied, repository does not exist or may require authorization`:                                               "access denied",
-		prefix + `reg.example/app:1: not found`: "the registry has no such name or tag",
-		prefix + `something new`:                "something new",
+		prefix + `reg.example/app:1: not found`:                                                 "the registry has no such name or tag",
+		prefix + `401 Unauthorized (access was denied to the credentials from Secret ns/login)`: "access denied to the credentials from Secret ns/login",
+		prefix + `something new`:                                                                "something new",
 	} {
 		status := container(fmt.Sprintf("state: {waiting: {reason: ImagePullBackOff, message: %q}}", message))
 		problems := expect(t, input(t, pod("p", "", status)), "error ImagePullFailed Pod ns/p: "+want+": cannot pull image reg.example/app:1")
