@@ -49,16 +49,19 @@ func (u Unit) planLinks(dependencies []dependency, after, auxiliary []string) (m
 // startLink creates the link to a dependency. followStop is the property that makes a unit stop with another one.
 func (u Unit) startLink(ctx context.Context, conn *systemd.Conn, d dependency, followStop string) error {
 	name, permanent := u.link(d)
-	stopsWith := []string{u.Name}
-	if !permanent {
-		stopsWith = append(stopsWith, d.name)
-	}
-	return start(ctx, conn, name,
-		systemd.PropDescription("Keep "+d.name+" until the pods have stopped"),
+	properties := []systemd.Property{
+		systemd.PropDescription("Keep " + d.name + " until the pods have stopped"),
 		systemd.PropAfter(d.name),
 		systemd.PropBefore(u.Name),
-		property(followStop, stopsWith),
+		// A link that outlived the service would keep the service's name in use. Unlike followStop, this also follows a
+		// stop that ignores dependencies, with which 0.9.0 replaces the service after a downgrade.
+		systemd.PropBindsTo(u.Name),
 		// A service needs a command. With one at the start, systemd removes the link as soon as it is stopped.
 		commandProperty("ExecStart", "/bin/sh", "-c", ":"),
-	)
+	}
+	if !permanent {
+		// BindsTo would not do here, because it keeps a unit with StopWhenUnneeded running.
+		properties = append(properties, property(followStop, []string{d.name}))
+	}
+	return start(ctx, conn, name, properties...)
 }

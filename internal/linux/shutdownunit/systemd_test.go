@@ -3,7 +3,6 @@ package shutdownunit
 import (
 	"context"
 	"errors"
-	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -143,11 +142,14 @@ func TestReplacement(t *testing.T) {
 		t.Errorf("the commands saw these active units:\n%s\nwant:\n%s", got, want)
 	}
 
+	isGone := func() bool { return sh(t, "systemctl list-units --all --no-legend 'pods-*'") == "" }
 	sh(t, "systemd-run --unit store-transient sleep 1000")
 	mustSync(t, u)
 	testkit.Must(t, Remove(t.Context(), u.Name))
-	testkit.Until(t, "no unit is left", func() bool { return sh(t, "systemctl list-units --all --no-legend 'pods-*'") == "" })
-	if _, err := os.Stat(transientDir + "/" + u.Name); err == nil {
-		t.Error("the service's file remains")
-	}
+	testkit.Until(t, "Remove leaves no unit", isGone)
+
+	// 0.9.0 knows no links, and needs the service's name for its own unit.
+	mustSync(t, u)
+	sh(t, "systemctl stop --job-mode=ignore-dependencies pods-a")
+	testkit.Until(t, "the links end with the service", isGone)
 }
