@@ -148,6 +148,7 @@ func (f filling) whileStopped(ctx context.Context, apps []control.Application, r
 			f.Progress.Step(fmt.Sprintf("Warning: cannot record that application %s is stopped for a restore: %v", name, errRecord))
 		}
 		// A request to stop that has failed may have taken effect.
+		stopped := false
 		defer func() {
 			if err != nil && sets.New(unfinished.Claims(f.Instance.Root)...).HasAny(f.names()...) {
 				f.Progress.Step(fmt.Sprintf(`Application %s stays stopped, because the restore of its data is unfinished. Repeat this command, and then run %q.`,
@@ -157,12 +158,18 @@ func (f filling) whileStopped(ctx context.Context, apps []control.Application, r
 			}
 			errStart := f.start(context.WithoutCancel(ctx), agent, app)
 			record.End(errStart == nil)
+			// After a stop that a shutdown has interrupted, the application returns automatically. If it does stay
+			// stopped, the record makes the node report that.
+			if errStart != nil && stopped {
+				errStart = fmt.Errorf("%w: run %q", errStart, f.Instance.Holdfast("start", name))
+			}
 			err = errors.Join(err, errStart)
 		}()
 		f.Progress.Step("stopping application " + name)
 		if err := agent.StopApplication(ctx, name); err != nil {
 			return fmt.Errorf("stop application %s: %w; its data is unchanged", name, cmp.Or(context.Cause(ctx), err))
 		}
+		stopped = true
 	}
 	return restore()
 }
@@ -182,7 +189,7 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 		}
 	}
 	if err := start(ctx, app.Name); err != nil {
-		return fmt.Errorf(`start application %s: %w: run %q`, app.Name, err, f.Instance.Holdfast("start", app.Name))
+		return fmt.Errorf("start application %s: %w", app.Name, err)
 	}
 	return nil
 }

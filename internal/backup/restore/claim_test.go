@@ -165,6 +165,26 @@ func TestApplicationIsStartedAfterItsStopHasFailed(t *testing.T) {
 	h.wantCalls("stop shop", "start shop")
 }
 
+// If the node goes down during the stop, both requests fail, and the application returns with the node.
+func TestStartIsAdvisedOnlyAfterAStop(t *testing.T) {
+	for failing, want := range map[string]bool{"start shop": true, "stop shop, start shop": false} {
+		t.Run(failing, func(t *testing.T) {
+			h := newHost(t)
+			h.backUpToFile()
+			h.runShop(db)
+			h.Intercept(func(call string) error {
+				if strings.Contains(failing, call) {
+					return errors.New("injected fault")
+				}
+				return nil
+			})
+			if err := h.overwrite(db); err == nil || strings.Contains(err.Error(), ` start shop"`) != want {
+				t.Errorf("got %v, want the advice to start the application: %t", err, want)
+			}
+		})
+	}
+}
+
 func TestDeletedClaimIsCreated(t *testing.T) {
 	forEachSource(t, func(t *testing.T, h *host) {
 		h.DeleteClaim(db)
