@@ -1,7 +1,6 @@
 package apps
 
 import (
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
@@ -21,9 +20,6 @@ func (c *Controller) publishDeclarations() {
 	}
 	all := &writers.Declarations{Workloads: map[workload.Key]writers.Declaration{}, Releases: map[types.NamespacedName]map[string]string{}}
 	declare := func(d manifest.Document, release types.NamespacedName, pending bool) {
-		if pod, ok := d.Object.(*corev1.Pod); ok && release.Name == "" {
-			all.StaticPods = append(all.StaticPods, pod)
-		}
 		if rollout.IsLongRunning(d.Key) {
 			all.Workloads[rollout.WorkloadKey(d.Key)] = writers.Declaration{Document: d, Release: release, Pending: pending}
 		}

@@ -449,8 +449,6 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 		}
 
 		switch obj := d.Object.(type) {
-		case *v1.Pod:
-			view.StaticHostVolumes = append(view.StaticHostVolumes, hostvolume.Of(obj.Annotations, obj.Spec)...)
 		case *v1.Service:
 			view.Services = append(view.Services, rollout.ObjectOf(d.Key))
 		case *v1.PersistentVolumeClaim:

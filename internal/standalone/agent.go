@@ -113,6 +113,8 @@ func (a *agent) serve(ctx context.Context) error {
 		ReplaceAdmin:   a.replaceAdmin,
 		ImagesLoaded:   a.imagesLoaded,
 
+		StaticHostVolumes: a.staticHostVolumes,
+
 		FetchRepository:  a.fetchRepository,
 		ForgetRepository: a.forgetRepository,
 

@@ -17,9 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -82,21 +80,18 @@ func (n *node) hostUsage(ctx context.Context, in rules.Input) (usage coverage.Ho
 		return usage, err
 	}
 
-	own := n.kubelet.Pods()
-	for _, pod := range slices.Concat(in.Pods, own) {
+	for _, pod := range slices.Concat(in.Pods, n.kubelet.Pods()) {
 		usage.Add(policy, health.Pod(pod.Namespace, pod.Name), &corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
-	}
-	for _, pod := range own {
-		if staticpod.IsStatic(pod) { // The kubelet sets the source of its own pods, so no user can imitate it.
-			usage.Volumes = append(usage.Volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
-		}
 	}
 	for _, w := range in.Workloads() {
 		if w.Template != nil {
 			usage.Add(policy, w.Object, w.Template)
 		}
 	}
-	for _, app := range in.Applications { // The owner's manifests count in every namespace, and while they are stopped.
+
+	// The owner's manifests count in every namespace, and while they are stopped.
+	usage.Volumes = append(usage.Volumes, n.sources.staticHostVolumes()...)
+	for _, app := range in.Applications {
 		usage.Volumes = append(usage.Volumes, app.HostVolumes...)
 	}
 	return usage, nil

@@ -8,7 +8,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -25,14 +24,12 @@ func (s *sources) connectWriters(api *apiServer) error {
 	cfg := writers.Config{
 		Client:       client,
 		Declarations: s.apps.Declarations,
+		StaticPods:   s.staticPods,
 		PodSecurity:  s.env.cfg.Security.PodSecurity,
 		WillPrune:    s.objects.WillPrune,
 		Enforced:     s.env.cfg.EnforcesOneWriter(s.env.in),
 		StateFile:    s.env.in.WritersState(),
 		Log:          s.env.logger("writers"),
-	}
-	if s.url != nil {
-		cfg.URLDocuments = func() []manifest.Document { return s.url.State().Documents }
 	}
 	if s.charts != nil {
 		cfg.Releases = s.charts

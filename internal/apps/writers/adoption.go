@@ -69,7 +69,7 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 	for _, autoscaler := range live.Autoscalers {
 		p.add(autoscaler)
 	}
-	for _, pod := range r.staticPods() {
+	for _, pod := range a.cfg.StaticPods() { // A mirror pod proves nothing, because a user can imitate it.
 		p.add(pod)
 		subjects.Insert(podSetOf(pod).key)
 	}
@@ -108,20 +108,6 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 	}
 	a.store.setAdoption(result)
 	return nil
-}
-
-// staticPods returns the owner's static pods. Their mirror pods prove nothing, because a user can imitate those.
-func (r reader) staticPods() []*v1.Pod {
-	pods := slices.Clone(r.declared.StaticPods)
-	if r.cfg.URLDocuments == nil {
-		return pods
-	}
-	for _, d := range r.cfg.URLDocuments() {
-		if pod, ok := d.Object.(*v1.Pod); ok {
-			pods = append(pods, pod)
-		}
-	}
-	return pods
 }
 
 // isSupplied reports whether a workload is in the owner's files, or in the record of one of the owner's releases.

@@ -24,8 +24,6 @@ import (
 type Declarations struct {
 	// Workloads has the workloads in files, and those of releases that are not being changed.
 	Workloads map[workload.Key]Declaration
-	// StaticPods are the pods in files.
-	StaticPods []*v1.Pod
 	// Releases has the annotations of the HelmChart of each release.
 	Releases map[types.NamespacedName]map[string]string
 	// Incomplete is set while Workloads omits workloads that may be missing from the API too.
@@ -48,13 +46,13 @@ type Releases interface {
 	Upcoming(ctx context.Context, release types.NamespacedName, key manifest.Key) (runtime.Object, error)
 }
 
-// Config configures an Arbiter. Client, Declarations, WillPrune, StateFile and Log are required.
+// Config configures an Arbiter. All fields but PodSecurity, Enforced and Releases are required.
 type Config struct {
 	Client kubernetes.Interface
 	// Declarations returns nil until the applications have been read.
 	Declarations func() *Declarations
-	// URLDocuments returns the documents of the manifest URL. It is nil on a node without one.
-	URLDocuments func() []manifest.Document
+	// StaticPods returns the pods in the owner's manifests.
+	StaticPods func() []*v1.Pod
 	// PodSecurity is the node's setting security.podSecurity.
 	PodSecurity string
 	// WillPrune is [applier.Applier.WillPrune].

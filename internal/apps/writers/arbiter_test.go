@@ -418,7 +418,7 @@ func TestAdoption(t *testing.T) {
 		"replicas with the label of a file":        {func(n *node) { n.create(database("db", twice)); n.remove("db") }, true},
 		"a copy of a static pod": {func(n *node) {
 			n.create(database("db"))
-			n.declared.StaticPods = []*v1.Pod{imitatedMirror(n)}
+			n.static = []*v1.Pod{imitatedMirror(n)}
 		}, false},
 		"a copy of an imitated mirror pod": {func(n *node) { n.create(database("db")); n.put(imitatedMirror(n)) }, true},
 		"a stopped copy":                   {func(n *node) { n.write(database("db")); n.write(database("copy")); n.stop("copy") }, false},

@@ -8,13 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -87,9 +84,11 @@ func (a Access) writable(ctx context.Context) (paths []string) {
 // HostUsage adds what the owner has supplied to what the store says about the host. The owner's manifests count
 // in every namespace, and are read from the node's own records, which no user of the API can write.
 func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (coverage.HostUsage, error) {
-	apps, errAgent := ListApplications(ctx, a.Node)
+	apps, errApps := ListApplications(ctx, a.Node)
+	static, errStatic := a.staticHostVolumes(ctx)
 	usage := withApplications(inStore, apps)
-	if errAgent != nil || !areComplete(apps) {
+	usage.Volumes = append(usage.Volumes, annotated(static)...)
+	if errApps != nil || errStatic != nil || !areComplete(apps) {
 		record, err := loadHostPaths(a.Node.Root)
 		if err != nil {
 			return coverage.HostUsage{}, err
@@ -102,31 +101,15 @@ func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (cove
 		}
 	}
 
-	ofURL, err := a.volumesOfManifestURL()
-	if err != nil {
-		return coverage.HostUsage{}, err
-	}
-	usage.Volumes = slices.Compact(slices.SortedFunc(slices.Values(append(usage.Volumes, ofURL...)), hostvolume.Compare))
+	usage.Volumes = slices.Compact(slices.SortedFunc(slices.Values(usage.Volumes), hostvolume.Compare))
 	usage.Writable = sets.List(sets.New(usage.Writable...))
 	return usage, nil
 }
 
-// volumesOfManifestURL returns the annotated volumes of the static pods from the manifest URL, which belong to no
-// application.
-func (a Access) volumesOfManifestURL() (volumes []hostvolume.Volume, _ error) {
-	if !a.Settings.ManifestURL.IsSet() {
-		return nil, nil
-	}
-	saved, err := manifesturl.Saved(a.Node.ManifestURLState(), manifest.New())
-	if err != nil {
-		return nil, fmt.Errorf("read the pods of the manifest URL: %w", err)
-	}
-	for _, d := range saved.Documents {
-		if pod, ok := d.Object.(*corev1.Pod); ok {
-			volumes = append(volumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
-		}
-	}
-	return annotated(volumes), nil
+func (a Access) staticHostVolumes(ctx context.Context) ([]hostvolume.Volume, error) {
+	ctx, cancel := context.WithTimeout(ctx, AgentTimeout)
+	defer cancel()
+	return control.NewClient(a.Node.ControlSocket()).StaticHostVolumes(ctx)
 }
 
 // withApplications adds the annotated volumes of applications, and all volumes of stopped applications. The result
@@ -138,7 +121,6 @@ func withApplications(inStore coverage.HostUsage, apps []control.Application) co
 	usage.Ignored = slices.Clone(inStore.Ignored)
 	for _, app := range apps {
 		usage.Writable = append(usage.Writable, app.HostPaths...)
-		usage.Volumes = append(usage.Volumes, annotated(app.StaticHostVolumes)...)
 		for _, v := range app.HostVolumes {
 			// During a pause, the owner may have edited the workload in the API. On a node with a restricted
 			// namespace, so may a user.

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
@@ -117,14 +119,18 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
 		}
 	}
+	named := sets.New[string]()
 	for _, v := range c.state.Host.Unmet(c.Settings.Backups.HostPaths) {
 		// A path that no backup has had is left out, so that a user's template does not change the backup.
-		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup {
+		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup && !named.Has(v.Path) {
+			named.Insert(v.Path)
 			c.omit(v.Omission())
 		}
 	}
 	for _, gap := range covered.Gaps {
-		c.omit(gap.Omission(true))
+		if !named.Has(gap.Path) {
+			c.omit(gap.Omission(true))
+		}
 	}
 	for _, gap := range slices.Concat(covered.Gaps, covered.DiskGaps(c.state.Index.Omitted)) {
 		c.parts = append(c.parts, offsite.PartOfGap(gap))

@@ -59,11 +59,8 @@ func TestOnlyTheOwnersTemplatesCountInARestrictedNamespace(t *testing.T) {
 	private := h.addTemplate("private", "live")
 	// A user has changed the annotations of the owner's workload and static pod.
 	declared, static := h.addTemplate("declared", "tyop"), h.addTemplate("static", "exclude")
-	h.SetApplications(control.Application{
-		Name:              "site",
-		HostVolumes:       []hostvolume.Volume{{Path: declared, Name: "v", Mode: "live"}},
-		StaticHostVolumes: []hostvolume.Volume{{Path: static, Name: "v", Mode: "live"}},
-	})
+	h.SetApplications(control.Application{Name: "site", HostVolumes: []hostvolume.Volume{{Path: declared, Name: "v", Mode: "live"}}})
+	h.SetStaticHostVolumes(hostvolume.Volume{Path: static, Name: "v", Mode: "live"})
 	for _, state := range []string{"running", "stopped"} {
 		t.Log("the node is", state)
 		steps := &backuphost.Steps{T: t}

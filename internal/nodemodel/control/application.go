@@ -55,8 +55,6 @@ type Application struct {
 	HostPaths []string `json:"hostPaths,omitempty"`
 	// HostVolumes are those of HostPaths that can store data, and all hostPath volumes with a backup annotation.
 	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
-	// StaticHostVolumes are the same for its static pods, which a restore cannot stop.
-	StaticHostVolumes []hostvolume.Volume `json:"staticHostVolumes,omitempty"`
 	// Outdated are the containers that were left running when the application changed their configuration.
 	Outdated []OutdatedConfig `json:"-"`
 

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 )
 
 // ServerConfig configures a Server.
@@ -42,6 +44,8 @@ type ServerConfig struct {
 
 	// Applications returns the node's applications, or an error while the node starts. It may be nil.
 	Applications func() (Applications, error)
+	// StaticHostVolumes serves the Client's method of that name. It is called concurrently.
+	StaticHostVolumes func() ([]hostvolume.Volume, error)
 	// FetchRepository and ForgetRepository serve the Client's methods of the same names. They are called
 	// concurrently.
 	FetchRepository  func(ctx context.Context, confirm string) error
@@ -96,6 +100,7 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("GET /downloads", s.downloads)
 	mux.HandleFunc("POST /downloads/prune", s.pruneDownloads)
 	mux.HandleFunc("GET /store", s.store)
+	mux.HandleFunc("GET /static-host-volumes", s.staticHostVolumes)
 	mux.HandleFunc("POST /down", s.stop)
 	mux.HandleFunc("POST /replace-admin", s.replaceAdmin)
 	mux.HandleFunc("POST /images", s.imagesLoaded)

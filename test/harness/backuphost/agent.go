@@ -22,6 +22,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
@@ -37,6 +38,7 @@ type agent struct {
 
 	mu        sync.Mutex // guards the fields below
 	apps      []control.Application
+	static    []hostvolume.Volume
 	problems  []health.Problem
 	images    []string
 	calls     []string
@@ -59,11 +61,12 @@ func (h *Host) Start() {
 	testkit.WriteFile(t, h.Kubeconfig(), fmt.Sprintf(
 		`{current-context: c, contexts: [{name: c, context: {cluster: c}}], clusters: [{name: c, cluster: {server: %q}}]}`, api.URL))
 	stopControl := testkit.Run(t, control.NewServer(control.ServerConfig{
-		Socket:       h.ControlSocket(),
-		Store:        store.Snapshot,
-		Report:       a.report,
-		Applications: func() (control.Applications, error) { return applications{agent: a}, nil },
-		RestartPod:   func(_ context.Context, _, name string) error { return a.call("restart " + name) },
+		Socket:            h.ControlSocket(),
+		Store:             store.Snapshot,
+		Report:            a.report,
+		Applications:      func() (control.Applications, error) { return applications{agent: a}, nil },
+		StaticHostVolumes: a.staticHostVolumes,
+		RestartPod:        func(_ context.Context, _, name string) error { return a.call("restart " + name) },
 	}).Run)
 	ready := make(chan struct{})
 	close(ready)
@@ -105,6 +108,11 @@ func (h *Host) Stop() {
 // SetApplications replaces the node's applications.
 func (h *Host) SetApplications(apps ...control.Application) {
 	h.agent.update(func() { h.agent.apps = slices.Clone(apps) })
+}
+
+// SetStaticHostVolumes replaces the hostPath volumes of the node's static pods.
+func (h *Host) SetStaticHostVolumes(volumes ...hostvolume.Volume) {
+	h.agent.update(func() { h.agent.static = volumes })
 }
 
 // SetProblems replaces the problems in the node's report.
@@ -155,6 +163,11 @@ func (a *agent) report(context.Context) (r control.Report) {
 	}
 	a.update(func() { r.Problems = a.problems })
 	return r
+}
+
+func (a *agent) staticHostVolumes() (volumes []hostvolume.Volume, _ error) {
+	a.update(func() { volumes = a.static })
+	return volumes, nil
 }
 
 // pods returns the running pods. Each has the name of its application, also as its UID.
