@@ -5,7 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -25,14 +27,15 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 		return err
 	}
 	before, after := r.declarations()
-	conflicts := writers.Conflicts(after, dirs)
+	running := r.undeclaredPods()
+	conflicts := writers.Conflicts(after, running, dirs)
 
 	for _, next := range r.interrupted {
 		key := rollout.WorkloadKey(next.doc.Key)
 		// With its present version in place of the new one, the conflicts show which data the workload has already.
 		unchanged := &writers.Declarations{Workloads: maps.Clone(after.Workloads), Releases: before.Releases}
 		unchanged.Workloads[key] = before.Workloads[key]
-		earlier := writers.Conflicts(unchanged, dirs)
+		earlier := writers.Conflicts(unchanged, running, dirs)
 
 		i := slices.IndexFunc(conflicts, func(c writers.Conflict) bool {
 			other, existed := before.Workloads[c.Other]
@@ -51,6 +54,30 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// undeclaredPods returns the running pods of each serving workload that is in no application. Only these pods show
+// which data it has: any user can put a host path or a foreign volume into a template, whose pods then never run.
+func (r *run) undeclaredPods() map[workload.Key][]*v1.Pod {
+	running := map[workload.Key][]*v1.Pod{}
+	for _, d := range r.snapshot.ServingWorkloads() {
+		for _, pod := range r.snapshot.PodsOf(d.Key) {
+			if workload.IsActive(pod) && (pod.Status.Phase == v1.PodRunning || podutil.IsPodReady(pod)) {
+				key := rollout.WorkloadKey(d.Key)
+				running[key] = append(running[key], pod)
+			}
+		}
+	}
+
+	for _, d := range slices.Concat(r.Before, r.After) {
+		delete(running, rollout.WorkloadKey(d.Key))
+	}
+	if r.Declared != nil {
+		for key := range r.Declared.Workloads {
+			delete(running, key)
+		}
+	}
+	return running
 }
 
 // declarations returns all workloads before and after the edit, including those that kubectl has created and static pods.

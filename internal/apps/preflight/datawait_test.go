@@ -75,3 +75,17 @@ func TestEditThatWouldWaitForData(t *testing.T) {
 		})
 	}
 }
+
+// A user's template may name the owner's directory, while the user's pod runs from an earlier template.
+func TestTemplateWithoutItsPodsHoldsNoEdit(t *testing.T) {
+	n := servingNode(statefulSets(t, "owner=db user=db")...)
+	r := Request{Edit: rollout.Edit{Before: statefulSets(t, "owner=db,1"), After: statefulSets(t, "owner=db,2")}}
+	if got := n.check(t, r).Problems(); len(got) == 0 {
+		t.Error("the edit is not held, although another pod runs on its directory")
+	}
+
+	n.pods[1].Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{}}}}
+	if got := n.check(t, r).Problems(); len(got) > 0 {
+		t.Errorf("a template holds the edit: %v", got)
+	}
+}

@@ -64,6 +64,12 @@ func podSetOf(obj runtime.Object) podSet {
 	return podSet{}
 }
 
+// podSetOfPods returns the set that consists of some existing pods of a workload.
+func podSetOfPods(key workload.Key, pods []*v1.Pod) podSet {
+	spec := func(replica int32) *v1.PodSpec { return &pods[replica].Spec }
+	return podSet{key: key, replicas: int32(len(pods)), spec: spec, hasOwnClaims: true}
+}
+
 // specs returns the distinct specs of the replicas.
 func (s podSet) specs() []*v1.PodSpec {
 	const limit = 1000 // no node runs more

@@ -34,11 +34,17 @@ func (c Conflict) Remedy() string {
 
 // Conflicts returns the pairs of declared workloads that the one-writer rule does not let run together. It lists each
 // pair in both directions. dirs may be nil.
-func Conflicts(declared *Declarations, dirs poddata.Directories) []Conflict {
+//
+// A workload that has pods in running counts with those instead of its template.
+func Conflicts(declared *Declarations, running map[workload.Key][]*v1.Pod, dirs poddata.Directories) []Conflict {
 	p := prediction{dirs: dirs}
 	for _, key := range sortedKeys(declared.Workloads) {
-		if d := declared.Workloads[key]; !poddata.DeclaresSharing(declared.Releases[d.Release]) {
-			p.addWorkload(d.Object, d.Release)
+		switch d := declared.Workloads[key]; {
+		case poddata.DeclaresSharing(declared.Releases[d.Release]), DeclaresSharing(d.Object):
+		case len(running[key]) > 0:
+			p.addPodSet(podSetOfPods(key, running[key]), d.Release)
+		default:
+			p.addPodSet(podSetOf(d.Object), d.Release)
 		}
 	}
 

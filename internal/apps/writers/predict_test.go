@@ -67,7 +67,7 @@ func TestConflicts(t *testing.T) {
 		for i, d := range parse(t, database("api", twice), database("worker")) {
 			declared.Workloads[podSetOf(d.Object).key] = Declaration{Document: d, Release: tc.releases[i]}
 		}
-		if got := Conflicts(declared, nil); len(got) != tc.want {
+		if got := Conflicts(declared, nil, nil); len(got) != tc.want {
 			t.Errorf("%s: got %v, want %d conflicts", name, got, tc.want)
 		}
 	}
