@@ -208,6 +208,9 @@ func (r *round) hasValues(ctx context.Context, op *operation, state *releaseStat
 
 	var err error
 	op.values, err = op.loadValues(ctx)
+	if err == nil {
+		err = op.checkValuesSecrets(r.desired.docs)
+	}
 	if err == nil && op.values.digest != op.goal.Digest {
 		// Either a Secret is about to be applied, or a new goal is about to follow its change.
 		err = &fieldError{field: "spec.valuesSecrets", message: "the values are not those of the applied revision", hint: "edit the file", missing: true}

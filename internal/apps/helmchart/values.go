@@ -1,6 +1,7 @@
 package helmchart
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -21,8 +22,17 @@ type values struct {
 	files [][]byte
 	// fromSecrets are those of the files that come from Secrets.
 	fromSecrets [][]byte
+	// secrets are the Secrets that fromSecrets were read from.
+	secrets []loadedSecret
 	// digest changes with everything that must cause an upgrade.
 	digest string
+}
+
+// A loadedSecret is an entry of valuesSecrets, with the content that was read.
+type loadedSecret struct {
+	valuesSecret
+	// data is nil if an optional Secret is missing.
+	data map[string][]byte
 }
 
 // identity returns the parts of a HelmChart and its HelmChartConfig whose change causes an upgrade.
@@ -51,12 +61,13 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 			if len(ref.Keys) == 0 {
 				continue
 			}
-			files, err := o.loadValuesSecret(ctx, ch.namespace(), ref)
+			data, files, err := o.loadValuesSecret(ctx, ch.namespace(), ref)
 			if err != nil {
 				return values{}, err
 			}
 			v.files = append(v.files, files...)
 			v.fromSecrets = append(v.fromSecrets, files...)
+			v.secrets = append(v.secrets, loadedSecret{ref, data})
 			if !ref.IgnoreUpdates {
 				identity = append(identity, files)
 			}
@@ -68,30 +79,60 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 	return v, err
 }
 
-// loadValuesSecret returns the listed keys of a Secret. As in k3s, IgnoreUpdates also makes the Secret
-// and its keys optional.
-func (o *operation) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) ([][]byte, error) {
+// loadValuesSecret returns the content of a Secret, and the values of its listed keys. As in k3s, IgnoreUpdates also
+// makes the Secret and its keys optional.
+func (o *operation) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) (map[string][]byte, [][]byte, error) {
 	const field = "spec.valuesSecrets"
 	secret, err := o.secret(ctx, ref.Name)
 	if apierrors.IsNotFound(err) && ref.IgnoreUpdates {
-		return nil, nil
+		return nil, nil, nil
 	}
 	if err != nil {
-		return nil, referenceError(field, "Secret", namespace, ref.Name, err)
+		return nil, nil, referenceError(field, "Secret", namespace, ref.Name, err)
 	}
 
 	var files [][]byte
 	for _, key := range ref.Keys {
 		data, ok := secret.Data[key]
 		if !ok && !ref.IgnoreUpdates {
-			return nil, missingKeyError(field, namespace, ref.Name, key)
+			return nil, nil, missingKeyError(field, namespace, ref.Name, key)
 		}
 		if err := checkValues(data); err != nil {
-			return nil, &fieldError{field: field, message: fmt.Sprintf("key %q of Secret %s/%s: %v", key, namespace, ref.Name, err), hint: "fix the Secret"}
+			return nil, nil, &fieldError{field: field, message: fmt.Sprintf("key %q of Secret %s/%s: %v", key, namespace, ref.Name, err), hint: "fix the Secret"}
 		}
 		files = append(files, data)
 	}
-	return files, nil
+	return secret.Data, files, nil
+}
+
+// checkValuesSecrets returns an error if the loaded values differ from a Secret among the documents. Values direct
+// what Helm does as an administrator, and whoever may edit the HelmChart's namespace can overwrite that Secret until
+// the applier restores it.
+func (o *operation) checkValuesSecrets(docs []manifest.Document) error {
+	for _, loaded := range o.values.secrets {
+		d, isDefined := rollout.Find(docs, manifest.Key{Kind: "Secret", Namespace: o.chart.namespace(), Name: loaded.Name})
+		if !isDefined {
+			continue
+		}
+		secret, err := o.cfg.Applier.Secret(d)
+		if err != nil {
+			continue // The applier reports a Secret that cannot be decrypted, and the applied version stays in use.
+		}
+
+		written := rollout.DataOf(secret)
+		for _, key := range loaded.Keys {
+			// An empty value is a placeholder, which the applier leaves to other clients.
+			if len(written[key]) > 0 && !bytes.Equal(written[key], loaded.data[key]) {
+				return &fieldError{
+					field:   "spec.valuesSecrets",
+					message: fmt.Sprintf("key %q of %s does not have the value in its file", key, d.Key),
+					hint:    "the node applies that file again, and then goes on; if this lasts, stop the client that changes the Secret",
+					missing: true,
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // digestOf returns a digest that is short enough for a label.
