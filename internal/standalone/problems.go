@@ -3,7 +3,6 @@ package standalone
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -11,8 +10,6 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -182,35 +179,12 @@ func (n *node) addObjects(ctx context.Context, in *rules.Input) error {
 	if err != nil {
 		return err
 	}
-	secrets, err := n.tlsSecrets(ctx, objects)
+	secrets, err := monitor.ReadTLSSecrets(ctx, n.api.admin.CoreV1(), objects.Ingresses)
 	if err != nil {
 		return err
 	}
 	in.Objects, in.Resources, in.APIServices, in.TLSSecrets = objects, resources, apiServices, secrets
 	return nil
-}
-
-// tlsSecrets reads the certificates of the Ingresses. It omits a Secret that cannot be read, as without the
-// encryption key, so that the other rules are still evaluated.
-func (n *node) tlsSecrets(ctx context.Context, objects *workloads.Objects) (map[health.Object]rules.TLSSecret, error) {
-	secrets := map[health.Object]rules.TLSSecret{}
-	for _, ingress := range objects.Ingresses {
-		for _, tls := range ingress.Spec.TLS {
-			name := health.Object{Kind: "Secret", Namespace: ingress.Namespace, Name: tls.SecretName}
-			if _, known := secrets[name]; known || name.Name == "" {
-				continue
-			}
-			switch secret, err := n.api.admin.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{}); {
-			case err == nil:
-				secrets[name] = rules.TLSSecret{Chain: secret.Data[v1.TLSCertKey]}
-			case apierrors.IsNotFound(err):
-				secrets[name] = rules.TLSSecret{Missing: true}
-			case ctx.Err() != nil:
-				return nil, fmt.Errorf("read %s: %w", name, err)
-			}
-		}
-	}
-	return secrets, nil
 }
 
 // changeProblems returns the problems of the node's settings and of a failed upgrade.

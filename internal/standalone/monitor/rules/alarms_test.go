@@ -226,7 +226,7 @@ func TestSilences(t *testing.T) {
 	service := func(name, codes string) string {
 		return object("v1", "Service", name, fmt.Sprintf("annotations: {holdfast.dev/silence: %q}", codes), "spec: {selector: {app: none}}")
 	}
-	in := input(t, service("annotated", "CrashLoop, ServiceWithoutEndpoints"), service("listed", ""), service("other", "CrashLoop"), service("typo", "NoEndpoints"))
+	in := input(t, service("annotated", "CrashLoop, ServiceWithoutEndpoints"), service("listed", ""), service("other", "CrashLoop"), service("typo", "NoEndpoints,a,b"))
 	in.Reported = []health.Problem{
 		{Code: health.HostUnfit, Object: health.Object{Kind: "Host"}, Field: "swap"},
 		{Code: health.HostUnfit, Object: health.Object{Kind: "Host"}, Field: "clock"},
@@ -246,6 +246,6 @@ func TestSilences(t *testing.T) {
 		t.Errorf("silenced: %s, want %s", got, want)
 	}
 	if len(shown) != 4 || !health.Has(shown, health.IneffectiveField) {
-		t.Errorf("shown: %v, want the other three and the unknown code", keys(shown))
+		t.Errorf("shown: %v, want the other three and the first unknown code", keys(shown))
 	}
 }

@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
@@ -30,6 +31,14 @@ type TLSSecret struct {
 // Certificate of cert-manager has one of causes.
 func (e *evaluation) tlsProblems(causes []health.Problem) []health.Problem {
 	failing := affected(causes)
+	// Any number of entries can name one Secret, so each is parsed only once.
+	leaves := map[health.Object]*x509.Certificate{}
+	for name, secret := range e.TLSSecrets {
+		if chain, err := cert.ParseCertsPEM(secret.Chain); err == nil {
+			leaves[name] = chain[0]
+		}
+	}
+
 	var problems []health.Problem
 	for _, ingress := range e.Ingresses {
 		for i, tls := range ingress.Spec.TLS {
@@ -43,9 +52,8 @@ func (e *evaluation) tlsProblems(causes []health.Problem) []health.Problem {
 				Code: health.IngressCertificateMissing, Severity: health.Warning, Object: workloads.Ref("Ingress", ingress),
 				Field: fmt.Sprintf("spec.tls[%d].secretName", i), Hint: "store a current certificate and its key in that Secret, as tls.crt and tls.key",
 			}
-			switch chain, err := cert.ParseCertsPEM(secret.Chain); {
-			case err == nil:
-				leaf := chain[0]
+			switch leaf := leaves[name]; {
+			case leaf != nil:
 				left := leaf.NotAfter.Sub(e.Now)
 				if left > min(expiryNotice, leaf.NotAfter.Sub(leaf.NotBefore)/expiryFraction) {
 					continue

@@ -1,12 +1,14 @@
 package rules
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"unicode"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -15,25 +17,29 @@ import (
 // withSilences marks the problems that a setting or an annotation silences, and adds a warning for each
 // annotation that names an unknown code.
 func (e *evaluation) withSilences(problems []health.Problem) []health.Problem {
-	silences := slices.Clone(e.Silences)
+	annotated := sets.New[health.Silence]()
 	for object, codes := range e.silenceAnnotations() {
+		var unknown string
 		for _, name := range strings.FieldsFunc(codes, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
-			code := health.Code(name)
-			if code.IsKnown() {
-				silences = append(silences, health.Silence{Code: code, Object: object})
-				continue
+			if code := health.Code(name); code.IsKnown() {
+				annotated.Insert(health.Silence{Code: code, Object: object})
+			} else {
+				unknown = cmp.Or(unknown, name)
 			}
+		}
+		if unknown != "" {
 			problems = append(problems, health.Problem{
 				Code: health.IneffectiveField, Severity: health.Warning, Object: object,
 				Field:   "metadata.annotations[" + health.SilenceAnnotation + "]",
-				Message: fmt.Sprintf("%.60q is not the code of a problem", name),
+				Message: fmt.Sprintf("%.60q is not the code of a problem", unknown),
 				Hint:    "list codes as they are shown below each problem, such as " + string(health.ServiceWithoutEndpoints),
 			})
 		}
 	}
 
 	for i, p := range problems {
-		problems[i].Silenced = slices.ContainsFunc(silences, func(s health.Silence) bool { return s.Matches(p) })
+		isConfigured := slices.ContainsFunc(e.Silences, func(s health.Silence) bool { return s.Matches(p) })
+		problems[i].Silenced = isConfigured || annotated.Has(health.Silence{Code: p.Code, Object: p.Object})
 	}
 	return problems
 }
