@@ -28,6 +28,26 @@ func (h Hold) Grants(r hostport.Request) bool { return h.Owner == r.Owner && h.C
 // Concerns reports whether h and a request have the same owner and port, on whichever addresses.
 func (h Hold) Concerns(r hostport.Request) bool { return h.Owner == r.Owner && h.SameNumber(r.Port) }
 
+// An Index has the positions in a list of holds, by protocol and port number. Only holds of the same number can
+// concern a request, and one Service can have thousands of ports.
+type Index map[hostport.Port][]int
+
+// NewIndex returns the index of holds.
+func NewIndex(holds []Hold) Index {
+	index := Index{}
+	for i, h := range holds {
+		index[numberOf(h.Port)] = append(index[numberOf(h.Port)], i)
+	}
+	return index
+}
+
+// At returns, in order, the positions of the holds that differ from a port at most in their addresses.
+func (x Index) At(port hostport.Port) []int { return x[numberOf(port)] }
+
+func numberOf(port hostport.Port) hostport.Port {
+	return hostport.Port{Protocol: port.Protocol, Number: port.Number}
+}
+
 // find returns the hold that grants a request.
 func find(holds []Hold, r hostport.Request) (Hold, bool) {
 	i := slices.IndexFunc(holds, func(h Hold) bool { return h.Grants(r) })
@@ -52,9 +72,9 @@ func conflicts(holds []Hold, requests []hostport.Request) []hostport.Conflict {
 
 // ungranted returns the requests that no hold grants.
 func ungranted(holds []Hold, requests []hostport.Request) []hostport.Request {
+	index := NewIndex(holds)
 	return slices.DeleteFunc(slices.Clone(requests), func(r hostport.Request) bool {
-		_, isHolder := find(holds, r)
-		return isHolder
+		return slices.ContainsFunc(index.At(r.Port), func(i int) bool { return holds[i].Grants(r) })
 	})
 }
 
@@ -114,7 +134,11 @@ func reserve(holds []Hold, reservations []hostport.Reservation) []Hold {
 
 // contested returns the holds that overlap a request of another owner.
 func contested(holds []Hold, requests []hostport.Request) []Hold {
+	byNumber := map[hostport.Port][]hostport.Request{}
+	for _, r := range requests {
+		byNumber[numberOf(r.Port)] = append(byNumber[numberOf(r.Port)], r)
+	}
 	return slices.DeleteFunc(slices.Clone(holds), func(h Hold) bool {
-		return !slices.ContainsFunc(requests, func(r hostport.Request) bool { return r.Owner != h.Owner && r.Overlaps(h.Port) })
+		return !slices.ContainsFunc(byNumber[numberOf(h.Port)], func(r hostport.Request) bool { return r.Owner != h.Owner && r.Overlaps(h.Port) })
 	})
 }

@@ -59,9 +59,17 @@ type assignment struct {
 // only an address that clients do not use, as systemd-resolved has 127.0.0.53, the Service is served on the
 // other addresses.
 func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold) (assignment, []portregistry.Hold) {
-	b := binder{host: host, network: network, holds: holds, candidates: network.candidates(ports, holds)}
+	b := binder{
+		host: host, network: network, holds: holds, index: portregistry.NewIndex(holds),
+		hasCandidate: map[int]bool{}, bound: map[frontend]int{},
+	}
+	candidates := network.candidates(ports, holds, b.index)
+	for _, c := range candidates {
+		b.hasCandidate[c.rank] = true
+	}
+
 	var granted []candidate
-	for _, c := range b.candidates {
+	for _, c := range candidates {
 		isNext, borrows := b.bind(c)
 		isOfHost := !c.addr.IsValid() || slices.Contains(host.addresses, c.addr)
 		switch {
@@ -75,13 +83,18 @@ func bind(ports []*servicePort, host *hostState, network Network, holds []portre
 	return b.assignment, network.nextHolds(holds, granted)
 }
 
-// A binder is the state of one call of bind.
+// A binder is the state of one call of bind. Its maps keep the work linear, because a Service has an exposure for
+// each pair of port and external IP.
 type binder struct {
 	assignment
-	host       *hostState
-	network    Network
-	holds      []portregistry.Hold
-	candidates []candidate
+	host    *hostState
+	network Network
+	holds   []portregistry.Hold
+	index   portregistry.Index
+	// hasCandidate is set for the position of each hold whose Service is among the candidates.
+	hasCandidate map[int]bool
+	// bound has the position of each frontend in bindings.
+	bound map[frontend]int
 }
 
 // bind adds a binding or a conflict for a candidate. isNext is whether no Service or pod stands in its way, and
@@ -93,7 +106,7 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 		return false, false
 	}
 
-	holders, hostNetwork := c.rivals(b.candidates, b.holds)
+	holders, hostNetwork := b.rivals(c)
 	var foreign []occupant
 	for _, o := range b.host.occupants {
 		switch {
@@ -106,7 +119,7 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 	}
 
 	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network)}
-	service, ofServices := next.checkServices(b.bindings, b.host)
+	service, ofServices := next.checkServices(b.overlapping(c.frontend), b.host)
 	holder, ofHolders := next.checkOccupants(holders, b.host, b.network.gateway())
 	software, ofSoftware := next.checkOccupants(foreign, b.host, b.network.gateway())
 	switch {
@@ -123,8 +136,30 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 	next.except = slices.Concat(ofServices, ofHolders, ofSoftware)
 	slices.SortFunc(next.except, netip.Addr.Compare)
 	next.except = slices.Compact(next.except)
+	b.bound[c.frontend] = len(b.bindings)
 	b.bindings = append(b.bindings, next)
 	return true, hostNetwork
+}
+
+// overlapping returns, in order, the earlier bindings that may have traffic in common with a frontend.
+func (b *binder) overlapping(f frontend) []binding {
+	others := []netip.Addr{{}}
+	if !f.addr.IsValid() {
+		others = b.host.addresses
+	}
+	var positions []int
+	for _, addr := range slices.Concat(others, []netip.Addr{f.addr}) {
+		if i, isBound := b.bound[frontend{f.protocol, addr, f.port}]; isBound {
+			positions = append(positions, i)
+		}
+	}
+	slices.Sort(positions)
+
+	var found []binding
+	for _, i := range positions {
+		found = append(found, b.bindings[i])
+	}
+	return found
 }
 
 // conflict returns a conflict whose message is the candidate's port, followed by predicate.
@@ -143,12 +178,9 @@ func endpointsOnHost(endpoints []netip.AddrPort, host *hostState, network Networ
 }
 
 // checkServices returns the Service that b must yield to, or else the addresses that b must leave
-// out.
+// out. All earlier bindings have b's protocol and port.
 func (b binding) checkServices(earlier []binding, host *hostState) (owner string, taken []netip.Addr) {
 	for _, o := range earlier {
-		if o.protocol != b.protocol || o.port != b.port {
-			continue
-		}
 		name := "Service " + o.target.service.String()
 		switch {
 		case o.target == b.target:

@@ -53,6 +53,53 @@ func TestBind(t *testing.T) {
 	}
 }
 
+func TestBindAfterAnotherService(t *testing.T) {
+	const first, second = "192.0.2.2", "192.0.2.3"
+	addresses := []netip.Addr{netip.MustParseAddr(first), netip.MustParseAddr(second)}
+	for name, tc := range map[string]struct {
+		earlier, later frontend
+		want           string // the conflict, or the excepted addresses
+	}{
+		"another port":     {tcp("", 80), tcp("", 81), "[]"},
+		"another address":  {tcp(first, 80), tcp(second, 80), "[]"},
+		"the same address": {tcp(first, 80), tcp(first, 80), "TCP port 80 of 192.0.2.2 is already used by Service /a"},
+		"one after all":    {tcp("", 80), tcp(first, 80), "TCP port 80 of 192.0.2.2 is already used by Service /a on all addresses"},
+		"all after one":    {tcp(first, 80), tcp("", 80), "[192.0.2.2]"},
+		"all after all":    {tcp("", 80), tcp("", 80), "TCP port 80 of the host is already used by Service /a"},
+	} {
+		a, b := &servicePort{exposures: []exposure{{frontend: tc.earlier}}}, &servicePort{exposures: []exposure{{frontend: tc.later}}}
+		a.service.Name, b.service.Name = "a", "b"
+		result, _ := bind([]*servicePort{a, b}, &hostState{addresses: addresses, published: addresses}, testNetwork, nil)
+		got := fmt.Sprint(result.bindings[len(result.bindings)-1].except)
+		if len(result.conflicts) > 0 {
+			got = result.conflicts[0].message
+		}
+		if got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+// BenchmarkBind has a load balancer with many ports, and one with many ports on many external IPs.
+func BenchmarkBind(b *testing.B) {
+	for _, size := range []struct{ ports, addresses int }{{10_000, 0}, {200, 200}} {
+		b.Run(fmt.Sprintf("%dx%d", size.ports, size.addresses), func(b *testing.B) {
+			var ports []*servicePort
+			for number := range uint16(size.ports) {
+				port := &servicePort{exposures: []exposure{{frontend: tcp("", number+1)}}}
+				for i := range size.addresses {
+					port.exposures = append(port.exposures, exposure{frontend: tcp(fmt.Sprint("203.0.113.", i), number+1)})
+				}
+				ports = append(ports, port)
+			}
+			_, holds := bind(ports, &hostState{}, testNetwork, nil)
+			for b.Loop() {
+				bind(ports, &hostState{}, testNetwork, holds)
+			}
+		})
+	}
+}
+
 func TestNATOccupants(t *testing.T) {
 	nat := iptables.Parse(`-A DOCKER ! -i docker0 -p tcp -m tcp --dport 1 -j DNAT --to-destination 172.17.0.2:80
 -A CNI-DN-a -d 192.0.2.2/32 -p tcp -m tcp --dport 2 -j DNAT --to-destination 10.77.0.2:80

@@ -26,17 +26,23 @@ type candidate struct {
 
 // candidates returns the exposures of ports in the order in which they get their ports: the holders first, and
 // then the others in the order of ports.
-func (n Network) candidates(ports []*servicePort, holds []portregistry.Hold) []candidate {
+func (n Network) candidates(ports []*servicePort, holds []portregistry.Hold, index portregistry.Index) []candidate {
 	var all []candidate
 	for _, port := range ports {
-		for i, e := range port.exposures {
-			if slices.ContainsFunc(port.exposures[:i], func(o exposure) bool { return o.frontend == e.frontend }) {
+		seen := map[frontend]bool{}
+		for _, e := range port.exposures {
+			if seen[e.frontend] {
 				continue
 			}
+			seen[e.frontend] = true
+
 			request := n.request(port, e)
 			c := candidate{exposure: e, target: port, rank: len(holds)}
-			if rank := slices.IndexFunc(holds, func(h portregistry.Hold) bool { return h.Grants(request) }); rank >= 0 {
-				c.hold, c.held, c.rank = holds[rank], true, rank
+			for _, rank := range index.At(request.Port) {
+				if holds[rank].Grants(request) {
+					c.hold, c.held, c.rank = holds[rank], true, rank
+					break
+				}
 			}
 			c.hold.Request = request
 			all = append(all, c)
@@ -77,15 +83,16 @@ func (c candidate) isFirm() bool { return c.held && !c.hold.Borrowed }
 // rivals returns the holders of a candidate's port that bind does not see as candidates: workloads, and Services
 // that an application is about to create again. hostNetwork is whether a pod on the host network is among them.
 // Such a pod is no occupant, because it has the port only while it listens.
-func (c candidate) rivals(all []candidate, holds []portregistry.Hold) (occupants []occupant, hostNetwork bool) {
+func (b *binder) rivals(c candidate) (occupants []occupant, hostNetwork bool) {
 	if c.held {
 		return nil, false
 	}
-	for i, h := range holds {
+	for _, i := range b.index.At(c.hold.Port) {
+		h := b.holds[i]
 		if !h.Overlaps(c.hold.Port) || h.HasSameBackends(c.hold.Request) {
 			continue
 		}
-		isAwaited := h.Application != "" && !slices.ContainsFunc(all, func(o candidate) bool { return o.rank == i })
+		isAwaited := h.Application != "" && !b.hasCandidate[i]
 		switch {
 		case h.HostNetwork:
 			hostNetwork = true
@@ -103,22 +110,19 @@ func (c candidate) rivals(all []candidate, holds []portregistry.Hold) (occupants
 // nextHolds returns holds with those of the Services in n's family replaced by the holds of granted. A Service
 // that no longer has an exposure retains its hold only while its application requests the port.
 func (n Network) nextHolds(holds []portregistry.Hold, granted []candidate) []portregistry.Hold {
-	var next []portregistry.Hold
-	add := func(rank int) {
-		for _, c := range granted {
-			if c.rank == rank {
-				next = append(next, c.hold)
-			}
-		}
+	byRank := map[int][]portregistry.Hold{}
+	for _, c := range granted {
+		byRank[c.rank] = append(byRank[c.rank], c.hold)
 	}
+
+	var next []portregistry.Hold
 	for i, h := range holds {
 		isOwn := h.IsService() && h.Addr.Is6() == n.isIPv6()
-		isReplaced := slices.ContainsFunc(granted, func(c candidate) bool { return h.Concerns(c.hold.Request) })
-		if !isOwn || (h.Application != "" && !isReplaced) {
+		replaces := func(c candidate) bool { return h.Concerns(c.hold.Request) }
+		if !isOwn || (h.Application != "" && !slices.ContainsFunc(granted, replaces)) {
 			next = append(next, h)
 		}
-		add(i)
+		next = append(next, byRank[i]...)
 	}
-	add(len(holds))
-	return next
+	return append(next, byRank[len(holds)]...)
 }
