@@ -273,7 +273,8 @@ func errAmbiguous(heads []Run) error {
 	lines := []string{"the repository has backups of several nodes, or from before and after the store or the claim was created again. " +
 		"These flags choose the last backup of each:"}
 	for _, r := range heads {
-		lines = append(lines, fmt.Sprintf("  --node %s --at %s   (node %s, its backup number %d)", r.Node, FormatTime(r.Time), r.Hostname, r.Number))
+		flags := shellword.Command("").Flag("--node", r.Node).Flag("--at", FormatTime(r.Time))
+		lines = append(lines, fmt.Sprintf("  %s   (node %s, its backup number %d)", flags, r.Hostname, r.Number))
 	}
 	return errors.New(strings.Join(lines, "\n"))
 }
