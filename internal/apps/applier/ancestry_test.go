@@ -87,7 +87,7 @@ func TestReferencesOfOtherNamespaces(t *testing.T) {
 		c, guest := clusters(t, cfg)
 		r := start(t, failing.wrap(cfg))
 		bad := withOwners(
-			ownerRef("v1", "ConfigMap", "a/b", "1"), ownerRef("v1", "ConfigMap", "..", "2"), ownerRef("v1", "Node", "%", "3"),
+			ownerRef("v1", "ConfigMap", "a/b", "1"), ownerRef("v1", "ConfigMap", ".", "2"), ownerRef("v1", "Node", "%", "3"),
 			ownerRef("down.example.com/v1", "Widget", "w", "4"), ownerRef("example.com/v1", "Gadget", "g", "5"),
 		)
 		guest.create("persistentvolumeclaims", claim("bad", bad))
