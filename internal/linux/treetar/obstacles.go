@@ -68,7 +68,7 @@ func (m mover) checkMovable(dir string) error {
 			switch {
 			case m.isForeign(child):
 			case isProtected(f, name):
-				return fmt.Errorf(`%s is immutable or append-only: clear that attribute with "chattr -ia"`, filepath.Join(m.root.Name(), child))
+				return fmt.Errorf(`%s is immutable or append-only: clear that attribute with "chattr -ia"`, filepath.Join(shownPath(m.root.Name()), child))
 			case slices.Contains(ancestors, name) && m.isDir(child):
 				if err := m.checkMovable(child); err != nil {
 					return err
@@ -172,5 +172,16 @@ func (s *Stage) removeCompleted() error {
 	if s.root.MkdirAll(TrashName, 0o700) != nil || s.root.Rename(s.stage, rest) != nil {
 		return err
 	}
-	return fmt.Errorf("the new data is in place, but some former files cannot be erased: %w: remove %s", err, filepath.Join(s.dir, rest))
+	return fmt.Errorf("the new data is in place, but some former files cannot be erased: %w: remove %s", err, filepath.Join(shownPath(s.dir), rest))
+}
+
+// shownPath returns a path of dir for a message. dir may lead through a descriptor, which only this process has.
+func shownPath(dir string) string {
+	resolved, _ := filepath.EvalSymlinks(dir) // After a failure, Stat fails too.
+	found, errFound := os.Stat(resolved)
+	opened, errOpened := os.Stat(dir)
+	if errFound != nil || errOpened != nil || !os.SameFile(found, opened) {
+		return dir // Its mount is attached nowhere.
+	}
+	return resolved
 }

@@ -3,6 +3,7 @@ package treetar
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -33,6 +34,22 @@ func protect(t *testing.T, path string) {
 		testenv.Lack(t, "immutable-files", err)
 	}
 	t.Cleanup(func() { must(t, unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags))) })
+}
+
+func TestObstacleIsNamedByItsRealPath(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "a")
+	must(t, os.WriteFile(file, nil, 0o600))
+	protect(t, file)
+	top, err := os.Open(dir)
+	must(t, err)
+	defer top.Close()
+
+	s, err := NewStage(Tree{Dir: node{top, "."}.procPath()}, NewStageID())
+	must(t, err)
+	if err := s.Commit(noRescue); err == nil || !strings.Contains(err.Error(), file) {
+		t.Errorf("got %v, want an error that names %s", err, file)
+	}
 }
 
 func TestObstacleLeavesBothTreesUnchanged(t *testing.T) {
