@@ -1,7 +1,9 @@
 package archive
 
 import (
+	"io"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -31,5 +33,12 @@ func TestMissingOmitsExclusionInsideStoredDirectory(t *testing.T) {
 	}}
 	if got, want := index.Missing(), index.Omitted[1:]; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestIndexThatNoRestoreCouldReadIsNotWritten(t *testing.T) {
+	index := Index{Omitted: []claimdata.Omission{{Reason: strings.Repeat("x", indexLimit)}}}
+	if err := WriteUncompressed(io.Discard, index, nil); err == nil || !strings.Contains(err.Error(), "the limit is") {
+		t.Errorf("got %v, want an error about the limit", err)
 	}
 }

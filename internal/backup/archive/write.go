@@ -35,6 +35,11 @@ func writeState(archive *tar.Writer, index Index, content io.Reader) error {
 	if err != nil {
 		return err
 	}
+	if len(head) > indexLimit {
+		// No restore could read the backup, which must not take the place of an earlier one.
+		return fmt.Errorf("the index of the backup would have %d bytes, and the limit is %d: delete unused claims, or shorten their annotations",
+			len(head), indexLimit)
+	}
 	indexEntry := Entry{Name: indexName, Mode: 0o600, Size: int64(len(head))}
 	if err := writeFile(archive, indexEntry, bytes.NewReader(head), index.Created); err != nil {
 		return err

@@ -96,7 +96,7 @@ func Survey(n Node) Coverage {
 	targets := slices.Concat(n.claims(), n.directories())
 	for i, t := range targets {
 		if !slices.Contains(modes, t.Mode) {
-			targets[i].Err = fmt.Errorf("its annotation %s has the value %q: want one of %s", t.Annotation, t.Mode, strings.Join(modes, ", "))
+			targets[i].Err = fmt.Errorf("its annotation %s has the value %.100q: want one of %s", t.Annotation, t.Mode, strings.Join(modes, ", "))
 		}
 		t.Omit(t.Excluded)
 	}
