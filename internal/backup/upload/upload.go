@@ -6,6 +6,7 @@
 package upload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,6 +106,9 @@ type job struct {
 	isDamaged bool
 	// hasPassedOver indicates that the run has left some parts to another run.
 	hasPassedOver bool
+	// errLive is the first failure of the storage during the upload of a live volume. It fails the run, but only
+	// after the other volumes are stored.
+	errLive error
 
 	// The goroutine that commits owns these fields.
 
@@ -216,6 +220,7 @@ func (u *job) storeAll(ctx context.Context) error {
 		return err
 	}
 	u.isDamaged = u.Repair || u.status().Check.Failure != offsite.Failure{}
+	u.errLive = nil
 
 	batches := make(chan batch)
 	var errStore error
@@ -233,7 +238,8 @@ func (u *job) storeAll(ctx context.Context) error {
 		return errStore
 	}
 	u.Progress.Step("uploading the node's state")
-	return u.commit(ctx, pending.outcomes)
+	err := u.commit(ctx, pending.outcomes)
+	return cmp.Or(u.errLive, err)
 }
 
 // commitPeriodically commits batches until the channel is closed, and returns what is not committed yet.

@@ -129,7 +129,10 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		for _, v := range group {
 			ids = append(ids, v.ID())
 		}
-		if err := u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) }); err != nil {
+		err := u.inTurn(ctx, group, func() error {
+			return u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) })
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -173,7 +176,9 @@ func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) 
 	}
 
 	groups := coverage.Groups(volumes, related)
-	slices.SortStableFunc(groups, func(a, b []*claimdata.Volume) int { return cmp.Compare(sizeOf(a), sizeOf(b)) })
+	slices.SortStableFunc(groups, func(a, b []*claimdata.Volume) int {
+		return cmp.Compare(max(sizeOf(a), lengthOf(a)), max(sizeOf(b), lengthOf(b)))
+	})
 	return groups
 }
 
@@ -194,8 +199,13 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 	} else {
 		stored, err = u.storeConsistent(ctx, group)
 	}
-	if ctx.Err() != nil || repository.IsFailure(err) {
+	if ctx.Err() != nil || (repository.IsFailure(err) && !isLive) {
 		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	if repository.IsFailure(err) {
+		// The volume's pods can imitate a failure of the storage: restic waits forever for a FIFO that has just
+		// replaced a file, and prints the names of vanished files among its own messages.
+		u.errLive = cmp.Or(u.errLive, err)
 	}
 
 	for i, v := range group {
@@ -215,6 +225,9 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 			// The usual remedy, the mode frozen, would stop the pods until all of the volume is read, in each run.
 			o.failure.Hint = "on its filesystem, each backup copies all files: free that much space; or, " + offsite.FullReadHint(v.ClaimUID != "")
 		}
+		if isInflated(group) && errors.Is(err, claimdata.ErrNoSpace) {
+			o.failure.Hint = "free some space, or exclude its large sparse files; the mode frozen has no effect on a volume that has them"
+		}
 		outcomes = append(outcomes, o)
 	}
 	return outcomes, nil
@@ -223,9 +236,14 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 // storeConsistent stores volumes as of one instant, for which their pods are frozen.
 func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.Volume) ([]claimdata.Stored, error) {
 	cfg := claimdata.StoreConfig{
-		Repository: volumeRepository{u.job},
+		Repository: bounded(volumeRepository{u.job}, group),
 		WorkDir:    u.workDir,
 		InPlace:    slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return u.modes[v.Claim] == wellknown.BackupFrozen }),
+	}
+	if cfg.InPlace && isInflated(group) {
+		// No other volume can be frozen or restored during a freeze.
+		u.Progress.Step(fmt.Sprintf("Warning: %s: using the mode consistent, because its holes and hard links would prolong the freeze", group[0].Claim))
+		cfg.InPlace = false
 	}
 	stored, err := u.session.Store(ctx, group, cfg)
 	if err == nil || ctx.Err() != nil || repository.IsFailure(err) || errors.Is(err, claimdata.ErrNoSpace) {
@@ -242,7 +260,7 @@ func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.V
 
 // storeLive stores a volume while its pods keep running, so its files may be of different instants.
 func (u *volumeUpload) storeLive(ctx context.Context, v *claimdata.Volume) ([]claimdata.Stored, error) {
-	volumes := volumeRepository{u.job}
+	volumes := bounded(volumeRepository{u.job}, []*claimdata.Volume{v})
 	_, last, _ := u.catalog.Load().LastWith(u.Node.ID, v.Claim, string(v.ClaimUID))
 	stored, err := u.session.StoreLive(ctx, v, last.Snapshot, volumes)
 	if errors.Is(err, claimdata.ErrIncomplete) && last.Snapshot != "" {

@@ -133,6 +133,23 @@ func TestLiveVolumeThatIsReplacedIsNotStored(t *testing.T) {
 	h.wantFailure(h.part(dir).Failure, "was replaced or deleted")
 }
 
+// A pod can make restic stall, or print what a failing storage would.
+func TestLiveVolumeCannotEndTheRun(t *testing.T) {
+	h := newHost(t)
+	h.AddClaim(media, "first")
+	h.Annotate(db, wellknown.Backup, wellknown.BackupLive)
+	h.backUp()
+	h.WriteNote("second", db, media)
+	testkit.WriteFile(t, filepath.Join(h.Dir(media), "larger"), "so that db is stored first")
+	h.FailRestic("backup*claims/shop/db", 1, "download cap exceeded")
+
+	_, err := h.run(Config{})
+	backuphost.WantError(t, err, "download cap exceeded")
+	h.wantBackedUp("first", db)
+	h.wantBackedUp("second", media)
+	h.wantFailure(h.part(db).Failure, "download cap exceeded")
+}
+
 func TestKeyOfEncryptedSecrets(t *testing.T) {
 	h := newHost(t)
 	keyFile := h.Disk + "/key"

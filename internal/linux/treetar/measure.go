@@ -9,6 +9,9 @@ import (
 // blockSize is the unit in which most filesystems allocate space.
 const blockSize = 4096
 
+// maxLength keeps [Survey.Length] from overflowing. One sparse file may have 8 EiB.
+const maxLength = 1 << 60
+
 // A Usage estimates what a copy of a tree occupies.
 type Usage struct {
 	Space int64 `json:"space,omitempty"` // bytes, in whole blocks
@@ -29,6 +32,9 @@ type Survey struct {
 	Usage
 	// Bytes estimates the content of its regular files, without holes.
 	Bytes int64
+	// Length is the sum of the sizes of its regular files, with their holes, and once for each hard link. It does
+	// not exceed 1 EiB.
+	Length int64
 	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
 	Subvolumes bool
 	// Mounts are the mount points inside it, relative to its top. Their content is not part of it.
@@ -48,6 +54,7 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 		}
 		var bytes int64
 		if e.kind() == unix.S_IFREG {
+			s.Length = min(s.Length+int64(min(e.stat.Size, maxLength)), maxLength)
 			allocated := min(e.stat.Size, e.stat.Blocks*512)
 			// Each hard link counts for its share, so that the file counts once in total.
 			bytes = int64(allocated / uint64(max(e.stat.Nlink, 1)))

@@ -77,6 +77,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 	v.Bytes = survey.Bytes
 	v.Usage = survey.Usage
+	v.Length = survey.Length
 	v.hasSubvolumes = survey.Subvolumes
 	v.omittedPaths = tree.Foreign
 	v.Mount, err = s.separateMount(realPath(s.diskDir(v, at)))
@@ -125,6 +126,7 @@ func (s *Session) surveyDevice(ctx context.Context, v *Volume, at place) error {
 	}
 	return s.withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
 		survey, err := treetar.Measure(ctx, tree)
+		v.Length = survey.Length
 		return cmp.Or(err, survey.TooDeep)
 	})
 }

@@ -53,6 +53,8 @@ type Volume struct {
 	// Bytes estimates the size of the volume's content. It is 0 if the size is unknown.
 	Bytes int64 `json:"bytes,omitempty"`
 	Usage Usage `json:"usage,omitzero"`
+	// Length is [treetar.Survey.Length]. It is 0 for a raw device.
+	Length int64 `json:"-"`
 	// Record is set only for a Directory.
 	Record *dirpool.Record `json:"record,omitempty"`
 	// Mount is the mount point of the volume's disk. It is empty if the node's root directory is below
@@ -220,7 +222,7 @@ func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) 
 		Path:     localpv.Path(pv),
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes:      claim.Spec.AccessModes,
-			Resources:        claim.Spec.Resources,
+			Resources:        corev1.VolumeResourceRequirements{Requests: storageOf(claim.Spec.Resources.Requests), Limits: storageOf(claim.Spec.Resources.Limits)},
 			StorageClassName: claim.Spec.StorageClassName,
 			VolumeMode:       claim.Spec.VolumeMode,
 		},
@@ -240,6 +242,15 @@ func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) 
 		v.Kind = Path
 	}
 	return v, nil
+}
+
+// storageOf drops the resources other than storage. They have no effect, and the API accepts any number of them.
+func storageOf(resources corev1.ResourceList) corev1.ResourceList {
+	storage, ok := resources[corev1.ResourceStorage]
+	if !ok {
+		return nil
+	}
+	return corev1.ResourceList{corev1.ResourceStorage: storage}
 }
 
 func onHost(pv *corev1.PersistentVolume) bool { return pv.Spec.Local != nil || pv.Spec.HostPath != nil }
