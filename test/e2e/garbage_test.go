@@ -40,15 +40,16 @@ func (n *node) settingsFile(settings string) (path string) {
 }
 
 // TestImagesAreCollected lowers the thresholds so that the disk counts as full. Unused images are
-// removed, an image that a pod refers to is retained even without a container, and the node reports
+// removed, an image that a pod or a CronJob refers to is retained even without a container, and the node reports
 // that it could not free enough space.
 func TestImagesAreCollected(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	const gone, named = "holdfast.local/gone:test", "holdfast.local/named:test"
-	for _, ref := range []string{gone, named} {
+	const gone, named, idle = "holdfast.local/gone:test", "holdfast.local/named:test", "holdfast.local/idle:test"
+	for _, ref := range []string{gone, named, idle} {
 		n.importImage(ociimage.Image{Refs: []string{ref}, Files: map[string]ociimage.File{"/name": {Mode: 0o644, Content: []byte(ref)}}, Cmd: []string{"/name"}})
 	}
+	n.kubectl("create", "cronjob", "nightly", "--image", idle, "--schedule", "0 3 29 2 *")
 	n.write("waits.yaml", `apiVersion: v1
 kind: Pod
 metadata: {name: waits}
@@ -72,7 +73,7 @@ spec:
 		}
 		return nil
 	})
-	if err := containsAll(n.images(), named, "holdfast.local/pause:1", "holdfast.local/demo:latest"); err != nil {
+	if err := containsAll(n.images(), named, idle, "holdfast.local/pause:1", "holdfast.local/demo:latest"); err != nil {
 		t.Error(err)
 	}
 	n.eventually("the event", func() error { return containsAll(n.kubectl("get", "events", "-A"), "FreeDiskSpaceFailed") })
