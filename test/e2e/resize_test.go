@@ -24,6 +24,7 @@ func TestResize(t *testing.T) {
 		"a restart where it is wanted":     testResizeRestart,
 		"more than the node has":           testResizeDeferred,
 		"less than is in use":              testResizeBelowUsage,
+		"less than the pod uses":           testResizeBelowPodUsage,
 		"it stays over a restart":          testResizePersists,
 		"sidecars":                         testResizeSidecar,
 		"init containers":                  testResizeInit,
@@ -255,6 +256,49 @@ spec:
 		t.Errorf("got %s, want %s", got, before)
 	}
 	n.kubectl("delete", "pod", "full", "--timeout=3m")
+}
+
+// The init container leaves 40 MiB in an emptyDir, which count for the pod and for none of its running containers.
+func testResizeBelowPodUsage(t *testing.T, n *node) {
+	n.kubectlIn(fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: filled}
+spec:
+  terminationGracePeriodSeconds: 1
+  resources: {requests: {memory: 16Mi}, limits: {memory: 100Mi}}
+  initContainers:
+  - name: fill
+    image: %s
+    imagePullPolicy: Never
+    command: [sh, -c, "busybox dd if=/dev/zero of=/fill/x bs=1M count=40"]
+    volumeMounts: [{name: fill, mountPath: /fill}]
+  containers:
+  - name: main
+    image: %[1]s
+    imagePullPolicy: Never
+    command: [sh, -c, "sleep 1000"]
+    volumeMounts: [{name: fill, mountPath: /fill}]
+  volumes: [{name: fill, emptyDir: {medium: Memory}}]
+`, busyboxImage), "apply", "-f", "-")
+	before := containers(n.running("filled"))
+	n.kubectl("patch", "pod", "filled", "--subresource", "resize", "--patch", `{"spec":{"resources":{"limits":{"memory":"32Mi"}}}}`)
+	n.eventually("the node reports why the resize waits", func() error {
+		out, _ := n.try("status")
+		return containsAll(out, "attempting to set pod memory limit (33554432) below current usage")
+	})
+
+	n.kubectl("exec", "filled", "-c", "main", "--", "busybox", "rm", "/fill/x")
+	n.eventually("resized", func() error {
+		pod := n.pod("filled")
+		if r := pod.Status.Resources; r.Limits.Memory().String() != "32Mi" || resizeCondition(pod, v1.PodResizeInProgress) != nil {
+			return fmt.Errorf("resources %+v", r)
+		}
+		return nil
+	})
+	if got := containers(n.pod("filled")); got != before {
+		t.Errorf("got %s, want %s", got, before)
+	}
+	n.kubectl("delete", "pod", "filled", "--timeout=3m")
 }
 
 func testResizePersists(t *testing.T, n *node) {

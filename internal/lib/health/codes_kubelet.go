@@ -10,7 +10,7 @@ const (
 	PodConflict Code = "PodConflict"
 	// DependencyNotReady means that a static pod waits for a pod that it must start after.
 	DependencyNotReady Code = "DependencyNotReady"
-	// ResizeDeferred means that the node has no capacity for a pod's new requests yet.
+	// ResizeDeferred means that the node has no capacity for a pod's new requests yet, or the pod uses more than its new limit.
 	ResizeDeferred Code = "ResizeDeferred"
 	// MirrorPodFailed means that a static pod runs, but kubectl does not show it.
 	MirrorPodFailed Code = "MirrorPodFailed"

@@ -183,13 +183,18 @@ func (e *evaluation) podUsage() map[health.Object]*statsapi.PodStats {
 	return usage
 }
 
-// usageProblems reports a pod's full emptyDirs and hostPath volumes, and its containers that are near their memory limit. It omits
-// the containers if known already has an OutOfMemory problem. stats may be nil.
+// usageProblems reports a pod's stalled resize, its full emptyDirs and hostPath volumes, and its containers that are near
+// their memory limit. It omits the containers if known already has an OutOfMemory problem. stats may be nil.
 func (e *evaluation) usageProblems(pod *v1.Pod, stats *statsapi.PodStats, known []health.Problem) []health.Problem {
-	if stats == nil || workloads.HasEnded(pod) {
+	if workloads.HasEnded(pod) {
 		return nil
 	}
-	problems := slices.Concat(emptyDirProblems(pod, stats), e.hostPathProblems(pod, stats))
+	problems := stalledResize(pod)
+	if stats == nil {
+		return problems
+	}
+
+	problems = slices.Concat(problems, emptyDirProblems(pod, stats), e.hostPathProblems(pod, stats))
 	if health.Has(known, health.OutOfMemory) {
 		return problems
 	}
