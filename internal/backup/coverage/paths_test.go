@@ -1,8 +1,10 @@
 package coverage
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,15 +25,22 @@ func TestFreeFieldsOfAClaimTakeLittleOfTheIndex(t *testing.T) {
 	for name, test := range map[string]struct {
 		annotations map[string]string
 		limits      corev1.ResourceList
+		modes       []corev1.PersistentVolumeAccessMode
+		volumeName  string
 	}{
 		"many excluded paths":  {annotations: map[string]string{wellknown.BackupExcludePaths: strings.Repeat("a,", 8000)}},
 		"a long excluded path": {annotations: map[string]string{wellknown.BackupExcludePaths: strings.Repeat("a", 250000)}},
 		"a long mode":          {annotations: map[string]string{wellknown.Backup: strings.Repeat("a", 250000)}},
 		"many resources":       {limits: resources},
+		"a long quantity":      {limits: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(strings.Repeat("7", 10000))}},
+		"many access modes":    {modes: slices.Repeat([]corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce, corev1.ReadWriteMany}, 10000)},
+		"a long volume name":   {volumeName: strings.Repeat("<", 250000)},
 	} {
 		claim := &corev1.PersistentVolumeClaim{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "data", UID: "uid", Annotations: test.annotations},
-			Spec:       corev1.PersistentVolumeClaimSpec{VolumeName: "pv", Resources: corev1.VolumeResourceRequirements{Limits: test.limits}},
+			Spec: corev1.PersistentVolumeClaimSpec{
+				VolumeName: cmp.Or(test.volumeName, "pv"), AccessModes: test.modes, Resources: corev1.VolumeResourceRequirements{Limits: test.limits},
+			},
 		}
 		pv := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}, Spec: corev1.PersistentVolumeSpec{
 			ClaimRef:               &corev1.ObjectReference{UID: claim.UID},
@@ -39,8 +48,12 @@ func TestFreeFieldsOfAClaimTakeLittleOfTheIndex(t *testing.T) {
 		}}
 		objects := claimdata.Objects{Claims: []*corev1.PersistentVolumeClaim{claim}, Volumes: []*corev1.PersistentVolume{pv}}
 
-		target := Survey(Node{Objects: objects, Host: fakeHost{}}).Targets[0]
-		recorded, err := json.Marshal([]any{target.Volume, target.Omissions(), fmt.Sprint(target.Err)})
+		_, omitted := objects.List()
+		entries := []any{omitted}
+		for _, target := range Survey(Node{Objects: objects, Host: fakeHost{}}).Targets {
+			entries = append(entries, target.Volume, target.Omissions(), fmt.Sprint(target.Err))
+		}
+		recorded, err := json.Marshal(entries)
 		if err != nil || len(recorded) > 4096 {
 			t.Errorf("%s: a backup records %d bytes (%v)", name, len(recorded), err)
 		}
