@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -125,7 +126,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 	}
 	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !r.History.HasFailed {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
-			`to return to that older data, run "holdfast rollback %s %[2]d"`, name, p.to.Number, s[0].To, s[0].From, shellword.Quote(name))
+			`to return to that older data, run %q`, name, p.to.Number, s[0].To, s[0].From, shellword.Command("holdfast rollback", name, strconv.Itoa(p.to.Number)))
 	}
 
 	return p.to.Number, c.with(ctx, name, func(ctx context.Context, a *application) error {

@@ -156,11 +156,11 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		problems = append(problems, a.lastHoldProblems()...)
 	case a.Mode == revision.Stopped && a.Change(f) == revision.Edited:
 		warn(fmt.Sprintf("the change waits while application %s is stopped", a.name),
-			fmt.Sprintf(`if it moves data, finish the copy first; then run "holdfast start %s"`, shellword.Quote(a.name)))
+			fmt.Sprintf("if it moves data, finish the copy first; then run %q", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited && len(a.StoppedWorkloads) > 0:
-		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), fmt.Sprintf(`run "holdfast start %s"`, shellword.Quote(a.name)))
+		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), fmt.Sprintf("run %q", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
-		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf(`run "holdfast resume %s"`, shellword.Quote(a.name)))
+		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf("run %q", shellword.Command("holdfast resume", a.name)))
 	}
 
 	problems = append(problems, a.skippedChecks()...)
@@ -215,14 +215,14 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	what, remedy := "the edit", "correct the file"
 	if a.Fallback.Digest() == a.Active.Digest() {
 		what = "the update of its images"
-		remedy = fmt.Sprintf(`run "holdfast update %s" when there is a corrected image`, shellword.Quote(a.name))
+		remedy = fmt.Sprintf("run %q when there is a corrected image", shellword.Command("holdfast update", a.name))
 	}
 	p := a.failureProblem(health.RolloutFailed, what+" does not work", a.Trial.Failure)
-	command := fmt.Sprintf(`"holdfast rollback %s" returns to the last good version`, shellword.Quote(a.name))
+	command := fmt.Sprintf("%q returns to the last good version", shellword.Command("holdfast rollback", a.name))
 	switch {
 	case a.IsRestarting():
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
-		p.Hint = fmt.Sprintf(`correct the file, or roll back to a revision that "holdfast history %s" lists`, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf("correct the file, or roll back to a revision that %q lists", shellword.Command("holdfast history", a.name))
 	case a.Trial.FailedBefore():
 		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or update the image if that is the cause"
 	case obstacle == revision.Disabled:
@@ -247,8 +247,8 @@ func (a *application) delayedRollbackProblem() health.Problem {
 	p := a.failureProblem(health.RolloutFailed, fmt.Sprintf("revision %d does not work", a.Active.Number), a.Trial.Failure)
 	p.Hint = fmt.Sprintf("the rollback to revision %d is still being checked", a.Fallback.Number)
 	if a.back.lacksImage {
-		p.Hint = fmt.Sprintf(`the rollback to revision %d waits for its images, which "holdfast history %s" lists; load those that no registry has`,
-			a.Fallback.Number, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf("the rollback to revision %d waits for its images, which %q lists; load those that no registry has",
+			a.Fallback.Number, shellword.Command("holdfast history", a.name))
 	}
 	return p
 }
@@ -266,14 +266,14 @@ func (a *application) rolledBackProblem() health.Problem {
 		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
 	}
 	if isUpdate {
-		p.Hint = fmt.Sprintf(`the last good images run instead; when there is a corrected image, load it, or pull it with "holdfast update %s", or name another tag in the file`, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf("the last good images run instead; when there is a corrected image, load it, or pull it with %q, or name another tag in the file", shellword.Command("holdfast update", a.name))
 	}
 	switch {
 	case a.IsRestarting():
 	case a.Phase == revision.OnTrial:
-		p.Hint = fmt.Sprintf(`revision %d has been applied since, and is on trial; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf("revision %d has been applied since, and is on trial; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
 	case a.Phase == revision.Failed:
-		p.Hint = fmt.Sprintf(`revision %d has been applied since, and has failed too; "holdfast status %s" shows its outcome`, a.Active.Number, shellword.Quote(a.name))
+		p.Hint = fmt.Sprintf("revision %d has been applied since, and has failed too; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
 	}
 	return p
 }

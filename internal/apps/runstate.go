@@ -95,11 +95,11 @@ func (a *application) checkRunning() error {
 	case a.run == stopping:
 		return errStopping
 	case a.run == stopped:
-		return fmt.Errorf(`it is stopped; run "holdfast start %s"`, shellword.Quote(a.name))
+		return fmt.Errorf("it is stopped; run %q", shellword.Command("holdfast start", a.name))
 	case len(a.StoppedWorkloads) > 0:
-		return fmt.Errorf(`%s is stopped; run "holdfast start %s"`, a.StoppedWorkloads[0], shellword.Quote(a.name))
+		return fmt.Errorf("%s is stopped; run %q", a.StoppedWorkloads[0], shellword.Command("holdfast start", a.name))
 	case a.isPaused():
-		return fmt.Errorf(`it is paused; run "holdfast resume %s"`, shellword.Quote(a.name))
+		return fmt.Errorf("it is paused; run %q", shellword.Command("holdfast resume", a.name))
 	default:
 		return nil
 	}

@@ -142,6 +142,7 @@ var quotedPattern = regexp.MustCompile(`"([^"]*)"`)
 func (a *simApp) copyCommands() (commands []string) {
 	for _, p := range a.w.agent.held {
 		if _, steps, ok := strings.Cut(p.Hint, "to copy the data, run "); ok && p.Object.Name == a.name {
+			steps, _, _ = strings.Cut(steps, "; or, ")
 			for _, match := range quotedPattern.FindAllStringSubmatch(steps, -1) {
 				commands = append(commands, match[1])
 			}

@@ -126,7 +126,7 @@ func (a *application) missingDataProblems() []manifest.Problem {
 		user = a.objects[i].Key
 	}
 	message, remedy := a.describeMissing(a.missing)
-	hint := fmt.Sprintf("application %s is not started; %s", shellword.Quote(a.name), remedy)
+	hint := fmt.Sprintf("application %s is not started; %s", shellword.Prose(a.name), remedy)
 	return []manifest.Problem{a.placeOf(rollout.ObjectOf(user)).Problem(manifest.ReasonNotApplied, "", message, hint)}
 }
 

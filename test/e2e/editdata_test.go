@@ -28,6 +28,7 @@ func (n *node) copyData(object string) {
 func (n *node) copyScript(object string) string {
 	n.t.Helper()
 	remedy := n.awaitProblem(health.ManifestNotApplied, object).Hint
+	remedy, _, _ = strings.Cut(remedy, "; or, to start without")
 	match := regexp.MustCompile(`to copy the data, run "(.*)"`).FindStringSubmatch(remedy)
 	if match == nil {
 		n.t.Fatalf("the remedy %q copies nothing", remedy)

@@ -36,15 +36,15 @@ func (r Result) WithoutCopy() []manifest.Problem {
 
 // WithoutDataRemedy is the last alternative of a remedy: the command with which the owner gives data up.
 func WithoutDataRemedy(application string) string {
-	return "or, to start without the data, run: holdfast start " + shellword.Quote(application) + " --without-data"
+	return "or, to start without the data, run " + shellword.Command("holdfast start", application).Flag("--without-data").Quoted()
 }
 
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
 // Nor has it any that would copy what another application writes, or replace the files of another workload.
 func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
-	stop, start := "holdfast stop "+shellword.Quote(e.Application), "holdfast start "+shellword.Quote(e.Application)
-	commands, isKnown := []string{stop}, true
+	stop, start := shellword.Command("holdfast stop", e.Application), shellword.Command("holdfast start", e.Application)
+	commands, isKnown := []shellword.Line{stop}, true
 	writers, users := sets.New[string](), sets.New[string]()
 	var note string
 	copies, others := s.earlierCopies(ctx, e, snapshot, switched)
@@ -61,19 +61,23 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 
 		next := s.copyCommands(ctx, l.source(), l.target())
 		isKnown = isKnown && len(next) > 0 && l.isCertain(losses)
-		commands = append(commands, filter(next, func(command string) bool { return !slices.Contains(commands, command) })...)
+		commands = append(commands, filter(next, func(command shellword.Line) bool { return !slices.Contains(commands, command) })...)
 	}
 
-	list := func(names sets.Set[string]) string { return strings.Join(sets.List(names), " and ") }
+	list := func(names sets.Set[string]) string { return shellword.Prose(strings.Join(sets.List(names), " and ")) }
 	if isKnown && len(writers)+len(users) == 0 {
-		steps := `; or, to copy the data, run "` + strings.Join(commands, `", "`)
-		if ownCopies := s.ownCopies(ctx, others); ownCopies != "" {
-			return fmt.Sprintf(`%s"%s, then %s, and only then run "%s"`, steps, note, ownCopies, start)
+		var quoted []string
+		for _, command := range commands {
+			quoted = append(quoted, command.Quoted())
 		}
-		return steps + `", "` + start + `"` + note
+		steps := "; or, to copy the data, run " + strings.Join(quoted, ", ")
+		if ownCopies := s.ownCopies(ctx, others); ownCopies != "" {
+			return fmt.Sprintf("%s%s, then %s, and only then run %q", steps, note, ownCopies, start)
+		}
+		return steps + ", " + start.Quoted() + note
 	}
 
-	remedy := fmt.Sprintf(`; or copy all of the data between "%s" and "%s"`, stop, start)
+	remedy := fmt.Sprintf("; or copy all of the data between %q and %q", stop, start)
 	if len(writers) > 0 {
 		remedy += fmt.Sprintf(", and stop %s for that time too, because the data is shared", list(writers))
 	}
@@ -117,7 +121,7 @@ func (s *volumeView) ownCopies(ctx context.Context, switched []move) string {
 	if len(copies) == 0 {
 		return ""
 	}
-	return "update " + strings.Join(sets.List(copies), ", and ") + " (or else the application loses all that it has written since that copy)"
+	return "update " + shellword.Prose(strings.Join(sets.List(copies), ", and ")) + " (or else the application loses all that it has written since that copy)"
 }
 
 // otherWriters names the workloads that may write either volume of a loss although the application is stopped.
@@ -155,7 +159,7 @@ func (l loss) isCertain(all []loss) bool {
 
 // copyCommands returns the commands that make one location an exact copy of another, or none. An earlier copy is
 // set aside, because it may have files that the program has deleted since, such as a journal that it would replay.
-func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location) []string {
+func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location) []shellword.Line {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	oldClaim, oldPart, isFromClaim := from.Claim()
@@ -165,7 +169,7 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	isStale := !s.inspect(ctx, to).isEmpty() && old != emptyDir // otherwise the owner has moved the files there
 	overwritesClaim := isStale && isToClaim && (newPart == "" || !hasTarget)
 
-	var export string
+	var export shellword.Line
 	switch {
 	case old == absent:
 		return nil
@@ -174,16 +178,16 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	case !isToClaim, hasTarget && !overwritesClaim:
 		return nil
 	case isFromClaim && oldPart == newPart:
-		export = "holdfast volume export " + oldClaim.String()
+		export = shellword.Command("holdfast volume export", oldClaim.String())
 	case hasSource && newPart == "":
-		export = fmt.Sprintf("tar --acls --xattrs --sparse -cC %s .", shellword.Quote(source))
+		export = shellword.Command("tar").Flag("--acls --xattrs --sparse -cC", source).Arg(".")
 	default:
 		return nil
 	}
 
-	command := export + " | holdfast volume import " + newClaim.String()
+	command := export.Pipe(shellword.Command("holdfast volume import", newClaim.String()))
 	if overwritesClaim {
-		command += " --overwrite" // which moves the earlier copy to the trash
+		command = command.Flag("--overwrite") // which moves the earlier copy to the trash
 	}
 	return append(s.createClaim(ctx, newClaim), command)
 }
@@ -191,42 +195,42 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 // partialSuffix names the directory for the files of an earlier copy.
 const partialSuffix = ".partial"
 
-func copyOnHost(source, target string, old contents, isStale bool) []string {
-	from, to := shellword.Quote(source), shellword.Quote(target)
+func copyOnHost(source, target string, old contents, isStale bool) []shellword.Line {
+	mkdir := shellword.Command("mkdir").Flag("-p")
 	if old == nonDir {
-		options := "-aT"
+		cp := shellword.Command("cp").Flag("-aT")
 		if isStale {
-			options += " --backup=numbered"
+			cp = cp.Flag("--backup=numbered")
 		}
-		return []string{"mkdir -p " + shellword.Quote(path.Dir(target)), fmt.Sprintf("cp %s %s %s", options, from, to)}
+		return []shellword.Line{mkdir.Arg(path.Dir(target)), cp.Arg(source, target)}
 	}
 
-	prepare := "mkdir -p " + to
+	prepare := mkdir.Arg(target)
 	if isStale { // the directory itself may be a mount point
-		prepare = fmt.Sprintf("mkdir -p %[1]s && find %[2]s -mindepth 1 -maxdepth 1 -not -name lost+found -exec mv --backup=numbered -t %[1]s {} +",
-			shellword.Quote(target+partialSuffix), shellword.Quote(target+"/"))
+		entries := shellword.Command("find", target+"/").Flag("-mindepth 1 -maxdepth 1 -not -name lost+found")
+		prepare = mkdir.Arg(target + partialSuffix).And(entries.Flag("-exec mv --backup=numbered -t", target+partialSuffix).Flag("{} +"))
 	}
 	inner, isInner := strings.CutPrefix(target, source+"/")
 	if !isInner {
-		return []string{prepare, fmt.Sprintf("cp -a %s/. %s", from, to)}
+		return []shellword.Line{prepare, shellword.Command("cp").Flag("-a").Arg(source+"/.", target)}
 	}
 
 	// cp does not copy a directory into itself.
-	exclude := "--exclude=" + shellword.Quote("./"+inner)
+	pack := shellword.Command("tar").Flag("-cC", source).Flag("--exclude=", "./"+inner)
 	if isStale {
-		exclude += " --exclude=" + shellword.Quote("./"+inner+partialSuffix)
+		pack = pack.Flag("--exclude=", "./"+inner+partialSuffix)
 	}
-	return []string{prepare, fmt.Sprintf("tar -cC %s %s . | tar -xpC %s", from, exclude, to)}
+	return []shellword.Line{prepare, pack.Arg(".").Pipe(shellword.Command("tar").Flag("-xpC", target))}
 }
 
 // createClaim returns the commands that create a new claim ahead of its edit, with the fields that cannot change later.
-func (s *volumeView) createClaim(ctx context.Context, name types.NamespacedName) []string {
+func (s *volumeView) createClaim(ctx context.Context, name types.NamespacedName) []shellword.Line {
 	if s.live[name] != nil {
 		return nil
 	}
-	var commands []string
+	var commands []shellword.Line
 	if _, err := s.checker.Cluster.Client.CoreV1().Namespaces().Get(ctx, name.Namespace, metav1.GetOptions{}); apierrors.IsNotFound(err) {
-		commands = append(commands, "holdfast kubectl create namespace "+name.Namespace)
+		commands = append(commands, shellword.Command("holdfast kubectl create namespace", name.Namespace))
 	}
 
 	spec := s.claims[name].Spec
@@ -239,5 +243,5 @@ func (s *volumeView) createClaim(ctx context.Context, name types.NamespacedName)
 		fields += ", volumeMode: Block"
 	}
 	claim := fmt.Sprintf("{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %s, namespace: %s}, spec: {%s}}", name.Name, name.Namespace, fields)
-	return append(commands, "echo "+shellword.Quote(claim)+" | holdfast kubectl create -f -")
+	return append(commands, shellword.Command("echo", claim).Pipe(shellword.Command("holdfast kubectl create").Flag("-f -")))
 }

@@ -44,8 +44,8 @@ func NoteAdopted(changes []Change, before []manifest.Document, adopted sets.Set[
 func adoptedEffect(d manifest.Document) string {
 	if helmchart.IsChart(d) {
 		release := helmchart.Release(d)
-		return fmt.Sprintf(`release %s stays as it is, because it existed before its file; "holdfast helm uninstall %s -n %s" removes it, and erases the data of its claims`,
-			release, release.Name, release.Namespace)
+		return fmt.Sprintf("release %s stays as it is, because it existed before its file; %q removes it, and erases the data of its claims",
+			release, shellword.Command("holdfast helm uninstall", release.Name).Flag("-n", release.Namespace))
 	}
 
 	effect := "it stays as it is"
@@ -58,11 +58,11 @@ func adoptedEffect(d manifest.Document) string {
 	if strings.Contains(d.Key.Group, ".") {
 		target += "." + d.Key.Group
 	}
-	target += " " + shellword.Quote(d.Key.Name)
+	command := shellword.Command("holdfast kubectl delete", target, d.Key.Name)
 	if d.Key.Namespace != "" {
-		target += " -n " + d.Key.Namespace
+		command = command.Flag("-n", d.Key.Namespace)
 	}
-	effect += fmt.Sprintf(`, because it existed before its file; "holdfast kubectl delete %s" deletes it`, target)
+	effect += fmt.Sprintf(", because it existed before its file; %q deletes it", command)
 
 	switch d.Key.Kind {
 	case "PersistentVolumeClaim", "PersistentVolume":

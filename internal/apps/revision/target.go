@@ -51,7 +51,7 @@ func (r *Record) Target(application string, number int, f Facts) (*Revision, err
 	case number == 0:
 		return r.beforeLastChange(application, f)
 	case entry == nil:
-		return nil, fmt.Errorf(`it has no revision %d; see "holdfast history %s"`, number, shellword.Quote(application))
+		return nil, fmt.Errorf("it has no revision %d; see %q", number, shellword.Command("holdfast history", application))
 	case number == r.Active.Number:
 		return nil, fmt.Errorf("nothing to roll back: revision %d is applied", number)
 	case r.Fallback != nil && number == r.Fallback.Number:
@@ -66,7 +66,7 @@ func (r *Record) Target(application string, number int, f Facts) (*Revision, err
 // beforeLastChange returns the revision that ran before the last change. It never guesses, because an older
 // version may damage the data of a newer one.
 func (r *Record) beforeLastChange(application string, f Facts) (*Revision, error) {
-	remedy := fmt.Sprintf(`to leave it, name a revision that "holdfast history %s" lists`, shellword.Quote(application))
+	remedy := fmt.Sprintf("to leave it, name a revision that %q lists", shellword.Command("holdfast history", application))
 	changedLater := slices.IndexFunc(r.Merges, func(m Merge) bool { return m.ChangedAt.After(r.Active.Time) })
 	good := r.LastGood()
 	isUnproven := r.Fallback != nil && !r.IsRestarting()

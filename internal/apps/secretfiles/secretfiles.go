@@ -45,7 +45,7 @@ func check(dir string, docs []manifest.Document) []health.Problem {
 		warnings = append(warnings, health.Problem{
 			Code: health.SecretFileReadable, Severity: health.Warning, File: strings.TrimPrefix(path, dir+"/"),
 			Message: "every user of this host can read the file, which has the values of a Secret",
-			Hint:    fmt.Sprintf(`run "chmod o-r %s"; or, encrypt the Secret with SOPS`, shellword.Quote(path)),
+			Hint:    fmt.Sprintf("run %q; or, encrypt the Secret with SOPS", shellword.Command("chmod o-r", path)),
 		})
 	}
 	return warnings
