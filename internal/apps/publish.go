@@ -94,8 +94,9 @@ func (a *application) retain(desired *applier.Desired, active map[manifest.Key]m
 	needs := a.Active.Needs
 	if a.Fallback != nil {
 		needs = slices.Concat(needs, a.Fallback.Needs)
+		inTheWay := rollout.Edit{Before: a.Fallback.Documents, After: a.Active.Documents}.InTheWay()
 		for _, d := range a.Fallback.Documents {
-			if !rollout.IsInTheWay(d) {
+			if _, isPruned := rollout.Find(inTheWay, d.Key); !isPruned {
 				retainObject(d.Key)
 			}
 		}

@@ -222,7 +222,10 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	switch {
 	case a.IsRestarting():
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
-		p.Hint = fmt.Sprintf("correct the file, or roll back to a revision that %q lists", shellword.Command("holdfast history", a.name))
+		p.Hint = "correct the file"
+		if a.LastGood() != nil {
+			p.Hint += fmt.Sprintf(", or roll back to a revision that %q lists", shellword.Command("holdfast history", a.name))
+		}
 	case a.Trial.FailedBefore():
 		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or update the image if that is the cause"
 	case obstacle == revision.Disabled:

@@ -304,3 +304,17 @@ func TestViewSaysWhetherAStartHasHappened(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRestartOffersOnlyARollbackThatExists(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	for _, want := range []bool{false, true} {
+		a.Apply(new(*a.Active), &rollout.Trial{Failure: &rollout.Failure{Message: "it keeps exiting"}}, time.Time{})
+		a.Fail()
+		if hint := a.rolloutProblems(c.facts(a))[0].Hint; strings.Contains(hint, "roll back") != want {
+			t.Errorf("revision %d: got %q, want a rollback offered: %t", a.Active.Number, hint, want)
+		}
+		follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+		a.Accept()
+	}
+}

@@ -19,18 +19,8 @@ import (
 )
 
 // checkFit holds an edit if the binder would find no place for the required pods of its replacements.
-func (r *run) checkFit(ctx context.Context, all []*replacement) error {
-	if len(r.snapshot.Nodes()) == 0 {
-		return nil
-	}
-	objects, err := r.binderObjects(ctx, slices.Concat(r.Expected, r.After))
-	if err != nil {
-		return fmt.Errorf("read the volumes and namespaces: %w", err)
-	}
-	objects.Node = &r.snapshot.Nodes()[0]
-	objects.Pods = r.snapshot.Pods()
-
-	misfits := placeAll(binder.NewPreview(objects, r.Settings.PreemptsPods(r.Instance)), all)
+func (r *run) checkFit(ctx context.Context, objects binder.Objects, all []*replacement) error {
+	misfits := placeAll(r.preview(objects), all)
 	for _, next := range all {
 		const message = "its pod would be stopped, and the new pod would not fit the node: "
 		if misfit := misfits[next]; misfit != nil {
@@ -50,6 +40,10 @@ func (r *run) checkFit(ctx context.Context, all []*replacement) error {
 		}
 	}
 	return nil
+}
+
+func (r *run) preview(objects binder.Objects) *binder.Preview {
+	return binder.NewPreview(objects, r.Settings.PreemptsPods(r.Instance))
 }
 
 func fitRemedy(reasons unschedulable.Reasons) string {
@@ -121,9 +115,10 @@ func (next *replacement) replica(i int32) *v1.Pod {
 	return &pod
 }
 
-// binderObjects returns the namespaces and the storage of the node, as they will be once some documents are applied.
-func (r *run) binderObjects(ctx context.Context, docs []manifest.Document) (binder.Objects, error) {
-	var objects binder.Objects
+// binderObjects returns the node with its pods, and the namespaces and the storage as they will be after the edit.
+func (r *run) binderObjects(ctx context.Context) (binder.Objects, error) {
+	docs := slices.Concat(r.Expected, r.After)
+	objects := binder.Objects{Node: &r.snapshot.Nodes()[0], Pods: r.snapshot.Pods()}
 	namespaces, err := r.Cluster.Client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return objects, err

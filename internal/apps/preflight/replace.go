@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -18,7 +19,7 @@ import (
 
 // An edit that stops a serving pod first is held if the node knows that the new pod would not be admitted
 // (admission.go), would not fit (fit.go), or could not start (obstacles.go, images.go, datawait.go). A rollout that
-// keeps the old pod until the new one is ready needs no hold.
+// keeps the old pod until the new one is ready is held only if the new pod would not fit next to it (surge.go).
 
 const wouldNotStart = "its pod would be stopped, and the new pod could not start: "
 
@@ -29,6 +30,10 @@ type replacement struct {
 	old      []*v1.Pod
 	// required is the number of new pods that must start, because serving pods are stopped first. It may be 0.
 	required int32
+	// surges is set if a new pod must start while the serving pods still run. Those are among old, or they belong
+	// to predecessor, which is the workload's former name.
+	surges      bool
+	predecessor manifest.Key
 	// pod is a new pod as the API would store it. It is nil if the API would reject it.
 	pod *v1.Pod
 }
@@ -41,7 +46,7 @@ func (r *run) checkReplacements(ctx context.Context) error {
 	all := r.replacements()
 	r.interrupted = slices.DeleteFunc(slices.Clone(all), func(next *replacement) bool { return next.required == 0 })
 	r.found.Interrupts = len(r.interrupted) > 0
-	if !r.found.Interrupts {
+	if !r.found.Interrupts && !slices.ContainsFunc(all, func(next *replacement) bool { return next.surges }) {
 		return nil
 	}
 
@@ -68,7 +73,15 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			all = r.withForeign(all, e.New, rollout.ReplicasOf(e.New))
 		}
 	}
-	if err := r.checkFit(ctx, all); err != nil || len(r.found.holds) > 0 {
+	if len(r.snapshot.Nodes()) == 0 {
+		return nil
+	}
+	objects, err := r.binderObjects(ctx)
+	if err != nil {
+		return fmt.Errorf("read the volumes and namespaces: %w", err)
+	}
+	r.checkSurges(objects, all)
+	if err := r.checkFit(ctx, objects, all); err != nil || len(r.found.holds) > 0 {
 		return err
 	}
 
@@ -79,7 +92,7 @@ func (r *run) checkReplacements(ctx context.Context) error {
 	for _, d := range r.Admitted {
 		all = r.withForeign(all, d, rollout.ReplicasOf(d))
 	}
-	return r.checkFit(ctx, all)
+	return r.checkFit(ctx, objects, all)
 }
 
 // withForeign adds the replacement of d to all, if d is a workload of another application that all lacks.
@@ -113,14 +126,18 @@ func Growing(e rollout.Edit) []manifest.Document {
 // replacements returns the workloads that an edit adds, scales or restarts, and those that it removes before its trial.
 func (r *run) replacements() []*replacement {
 	var all []*replacement
-	var removedServing []manifest.Document
+	var removedServing, staying []manifest.Document
+	inTheWay := r.InTheWay()
 	for _, d := range r.Removed() {
-		// Helm deletes all objects that a chart no longer has.
-		if rollout.IsLongRunning(d.Key) && (rollout.IsInTheWay(d) || len(r.Rendered) > 0) {
+		switch _, isPruned := rollout.Find(inTheWay, d.Key); {
+		case !rollout.IsLongRunning(d.Key):
+		case isPruned, len(r.Rendered) > 0: // Helm deletes all objects that a chart no longer has
 			all = append(all, &replacement{doc: d, old: r.snapshot.PodsOf(d.Key)})
 			if r.servingPods(d.Key) > 0 {
 				removedServing = append(removedServing, d)
 			}
+		case r.snapshot.HasReadyPod(d.Key) && !r.History.Restores: // a rollback keeps no removed object
+			staying = append(staying, d)
 		}
 	}
 
@@ -148,8 +165,12 @@ func (r *run) replacements() []*replacement {
 			replicas = desired // which an autoscaler may have set
 		}
 		next := r.replacementOf(d, replicas, replaced[d.Key])
-		if !existed && slices.ContainsFunc(removedServing, func(removed manifest.Document) bool { return IsRenamed(removed, d) }) {
+		isPredecessor := func(removed manifest.Document) bool { return !existed && IsRenamed(removed, d) }
+		if slices.ContainsFunc(removedServing, isPredecessor) {
 			next.required = min(next.replicas, 1)
+		} else if i := slices.IndexFunc(staying, isPredecessor); i >= 0 && len(next.old) == 0 {
+			next.surges = next.replicas > 0
+			next.predecessor = staying[i].Key
 		}
 		all = append(all, next)
 	}
@@ -162,8 +183,15 @@ func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) 
 	if !r.snapshot.WouldRun(d) {
 		next.replicas = 0
 	}
-	if rollsOut && stopsFirst(d, replicas) {
+	switch {
+	case !rollsOut:
+	case stopsFirst(d, replicas):
 		next.required = min(next.replicas, r.servingPods(d.Key))
+	case !rollout.HasManualUpdates(d.Object):
+		// If only pods of an earlier template serve, the edit may return to it, and then needs no new pod. With more
+		// ready pods than replicas, the controller removes some first.
+		_, current := r.snapshot.Current(d.Key)
+		next.surges = rollout.CountReady(current) > 0 && rollout.CountReady(next.old) <= next.replicas
 	}
 	return next
 }

@@ -101,7 +101,7 @@ func TestCheckReplacements(t *testing.T) {
 		},
 
 		"a missing device":    {before: docs{db}, after: docs{withGPU}, want: "db: the node has no example.com/gpu"},
-		"a device, rolling":   {before: docs{db, rolling(recreated("web", "1", ""))}, after: docs{edited, rolling(recreated("web", "1, example.com/gpu: 1", ""))}},
+		"a device, rolling":   {before: docs{db, rolling(recreated("web", "500m", ""))}, after: docs{edited, rolling(recreated("web", "500m, example.com/gpu: 1", ""))}},
 		"none of a device":    {before: docs{db}, after: docs{recreated("db", "1, example.com/gpu: 0", "")}},
 		"a device of a class": {before: docs{db}, after: docs{recreated("db", "1, example.com/fpga: 1", "")}},
 		"a present device": {

@@ -114,7 +114,7 @@ func repels(taint v1.Taint, pod *v1.Pod) bool {
 func (r *run) needsExtraPod(d manifest.Document) bool {
 	old, existed := rollout.Find(r.Before, d.Key)
 	if !existed {
-		return !slices.ContainsFunc(r.Removed(), func(old manifest.Document) bool { return rollout.IsLongRunning(old.Key) && rollout.IsInTheWay(old) })
+		return !slices.ContainsFunc(r.InTheWay(), func(old manifest.Document) bool { return rollout.IsLongRunning(old.Key) })
 	}
 	deployment, ok := d.Object.(*appsv1.Deployment)
 	if !ok || deployment.Spec.Strategy.RollingUpdate == nil || poddata.DefaultsToRecreate(d.Written) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // Restore returns the documents of an application after a rollback from the active documents to the good
@@ -63,9 +64,28 @@ func isIrreversible(d manifest.Document) bool {
 	}
 }
 
-// IsInTheWay reports whether a removed object could prevent a new revision from working, or do harm beside it.
-// Such an object is pruned at once, and all others when the revision is good.
-func IsInTheWay(d manifest.Document) bool {
+// InTheWay returns the removed objects that are pruned immediately. All others stay until the revision is good, so
+// that their pods serve meanwhile. A workload that no Service leads to any more would only take the capacity that
+// its successor needs.
+func (e Edit) InTheWay() []manifest.Document {
+	remaining := slices.Concat(e.After, slices.DeleteFunc(e.Removed(), mayInterfere))
+	return slices.DeleteFunc(e.Removed(), func(d manifest.Document) bool {
+		isCutOff := IsLongRunning(d.Key) && hasService(d, e.Before) && !hasService(d, remaining)
+		return !mayInterfere(d) && !isCutOff
+	})
+}
+
+// hasService reports whether a Service among docs selects the pods of a workload.
+func hasService(d manifest.Document, docs []manifest.Document) bool {
+	pod, _ := d.Pod()
+	return slices.ContainsFunc(docs, func(other manifest.Document) bool {
+		service, isService := other.Object.(*v1.Service)
+		return isService && workloads.Selects(service, d.Key.Namespace, pod.Labels)
+	})
+}
+
+// mayInterfere reports whether a removed object could prevent a new revision from working, or do harm next to it.
+func mayInterfere(d manifest.Document) bool {
 	switch obj := d.Object.(type) {
 	case *v1.Service:
 		return obj.Spec.Type != v1.ServiceTypeClusterIP || obj.Spec.ClusterIP != "" || len(obj.Spec.ExternalIPs) > 0

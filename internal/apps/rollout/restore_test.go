@@ -87,7 +87,7 @@ func TestRestoreRetainsClaims(t *testing.T) {
 	}
 }
 
-func TestIsInTheWay(t *testing.T) {
+func TestMayInterfere(t *testing.T) {
 	const hostPort = "ports: [{containerPort: 80, hostPort: 80}]"
 	const service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: %s, ports: [{port: 80}]}}"
 	for text, want := range map[string]bool{
@@ -98,8 +98,30 @@ func TestIsInTheWay(t *testing.T) {
 		web("web:1", hostPort, ""):        true,
 		web("web:1", mount, claim):        true,
 	} {
-		if got := IsInTheWay(parse(t, text)[0]); got != want {
+		if got := mayInterfere(parse(t, text)[0]); got != want {
 			t.Errorf("got %v, want %v for %s", got, want, text)
+		}
+	}
+}
+
+func TestRemovedWorkloadStaysWhileAServiceLeadsToIt(t *testing.T) {
+	service := func(name, kind, app string) string {
+		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: %s, selector: {app: %s}, ports: [{port: 80}]}}", name, kind, app)
+	}
+	public, internal := service("web", "LoadBalancer", "web"), service("internal", "ClusterIP", "web")
+	for name, tc := range map[string]struct {
+		before, after []string
+		wantStay      bool
+	}{
+		"it has no Service":           {nil, nil, true},
+		"its Service is renamed":      {[]string{public}, []string{service("www", "LoadBalancer", "www")}, false},
+		"its Service selects another": {[]string{public}, []string{service("web", "LoadBalancer", "www")}, false},
+		"the new Service selects it":  {[]string{public}, []string{service("www", "LoadBalancer", "web")}, true},
+		"a removed Service stays":     {[]string{public, internal}, nil, true},
+	} {
+		e := Edit{Before: parse(t, append(tc.before, web("web:1", "", ""))...), After: parse(t, tc.after...)}
+		if _, isPruned := Find(e.InTheWay(), e.Before[len(e.Before)-1].Key); isPruned == tc.wantStay {
+			t.Errorf("%s: the workload stays: got %t, want %t", name, !isPruned, tc.wantStay)
 		}
 	}
 }

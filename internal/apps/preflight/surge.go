@@ -1,0 +1,72 @@
+package preflight
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
+)
+
+// checkSurges holds an edit whose rollout would never begin, because the node has too little capacity for a new pod
+// next to the pods that serve.
+func (r *run) checkSurges(objects binder.Objects, all []*replacement) {
+	misfits := placeSurges(r.preview(objects), all)
+	for _, next := range all {
+		misfit := misfits[next]
+		if misfit == nil || !misfit.Has(unschedulable.Insufficient) {
+			continue
+		}
+
+		alternative := "give the workload the strategy Recreate, so that the old pod stops first"
+		switch {
+		case next.predecessor != manifest.Key{}:
+			alternative = "remove " + next.predecessor.String() + " in an edit of its own, and add this workload afterwards"
+		case next.doc.Key.Kind == "DaemonSet":
+			alternative = "set maxSurge to 0, so that the old pod stops first"
+		}
+		r.hold(next.doc, "", "its new pod must start before the old pod stops, and would not fit next to it: "+misfit.String(),
+			fitRemedy(misfit.Reasons)+"; or "+alternative)
+	}
+}
+
+// placeSurges plays a rollout, and returns why the first new pod of some replacements finds no place. Workloads that
+// surge take turns: each frees the place of its old pods for the next.
+func placeSurges(node *binder.Preview, all []*replacement) map[*replacement]*binder.Misfit {
+	var waiting []*replacement
+	for _, next := range all {
+		if !next.surges {
+			node.Remove(next.old)
+			continue
+		}
+		// The controller removes the old pods that are not ready.
+		node.Remove(slices.DeleteFunc(slices.Clone(next.old), func(pod *v1.Pod) bool { return rollout.CountReady([]*v1.Pod{pod}) > 0 }))
+		if next.pod != nil {
+			waiting = append(waiting, next)
+		}
+	}
+
+	// The other workloads keep the places that they have. Their additional pods may come too late to take any.
+	for _, next := range all {
+		if !next.surges && next.pod != nil {
+			next.place(node, 0, min(next.replicas, max(next.required, rollout.CountReady(next.old))))
+		}
+	}
+
+	misfits := map[*replacement]*binder.Misfit{}
+	for before := 0; len(waiting) != before; {
+		before = len(waiting)
+		waiting = slices.DeleteFunc(waiting, func(next *replacement) bool {
+			if _, misfits[next] = next.place(node, 0, 1); misfits[next] != nil {
+				return false
+			}
+			node.Remove(next.old)
+			next.place(node, 1, rollout.CountReady(next.old))
+			return true
+		})
+	}
+	return misfits
+}
