@@ -257,13 +257,15 @@ func (a *application) delayedRollbackProblem() health.Problem {
 }
 
 func (a *application) rolledBackProblem() health.Problem {
-	what, isUpdate := "the edit", cmp.Or(a.Fallback, a.Active).Digest() == a.Rollback.Source
+	restored, left := cmp.Or(a.Fallback, a.Active), a.Numbered(a.Rollback.Number)
+	// A rollback leaves claims and Jobs as they are, so the source may equal the restored revision after an edit too.
+	hadSameImages := left != nil && slices.Equal(left.Images, restored.Images)
+	what, isUpdate := "the edit", restored.Digest() == a.Rollback.Source && !hadSameImages
 	if isUpdate {
 		what = "the update of its images"
 	}
 	p := a.failureProblem(health.RolledBack, what+" was rolled back", a.Rollback.Failure)
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
-	left := a.Numbered(a.Rollback.Number)
 	if a.Rollback.Failure == nil || (left != nil && left.Outcome == revision.Good) {
 		p.Severity = health.Warning // the revision has not failed
 		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)

@@ -115,6 +115,7 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	}
 
 	follow(c, c.input, "web") // The same documents stand for an update of their images.
+	a.Active.Images = []string{"i@sha256:2"}
 	a.RollBack(a.Fallback, time.Time{})
 	a.Finish(time.Time{})
 	wantHint("the last good images run instead")
@@ -316,5 +317,18 @@ func TestFailedRestartOffersOnlyARollbackThatExists(t *testing.T) {
 		}
 		follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
 		a.Accept()
+	}
+}
+
+// A rollback keeps an edited claim, so the restored revision has the documents of the source.
+func TestRollbackWithTheSameImagesBlamesNoUpdate(t *testing.T) {
+	c := running(t, "web=Deployment/web@v1")
+	a := c.apps["web"]
+	follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
+	restored := *a.Fallback
+	restored.Documents = a.Active.Documents
+	a.RollBack(&restored, time.Time{})
+	if got := a.rolledBackProblem().Message; !strings.HasPrefix(got, "the edit was rolled back") {
+		t.Errorf("got %q, want the edit named", got)
 	}
 }

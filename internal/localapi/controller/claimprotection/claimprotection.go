@@ -5,6 +5,9 @@
 // there only as its mirror, which anyone can delete and the kubelet then recreates. In between,
 // upstream's controller would remove the finalizer and release the volume of a running pod. This
 // package intercepts that removal, and has the controller repeat it once the static pod is gone.
+//
+// A claim without a volume has no data to protect, so this package releases it whatever pods name it. Upstream's
+// controller would wait for a pod that has its node already, as a static pod does, while that pod waits for the claim.
 package claimprotection
 
 import (
@@ -14,12 +17,15 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
@@ -43,6 +49,8 @@ type StaticPods func() (pods []*v1.Pod, known bool)
 type Controller struct {
 	upstream   *pvcprotection.Controller
 	requeue    cache.ResourceEventHandler // upstream's handler for claims
+	client     kubernetes.Interface
+	claims     corelisters.PersistentVolumeClaimLister
 	staticPods StaticPods
 	wake       notify.Signal
 
@@ -52,9 +60,23 @@ type Controller struct {
 
 // New registers the controller's informers in f. staticPods may be nil if there are none.
 func New(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory, staticPods StaticPods) (*Controller, error) {
-	c := &Controller{staticPods: staticPods, wake: notify.NewSignal(), deferred: map[types.UID]*v1.PersistentVolumeClaim{}}
 	core := f.Core().V1()
-	var err error
+	c := &Controller{
+		client: client, claims: core.PersistentVolumeClaims().Lister(), staticPods: staticPods,
+		wake: notify.NewSignal(), deferred: map[types.UID]*v1.PersistentVolumeClaim{},
+	}
+	onChange := func(obj any) {
+		if claim, ok := obj.(*v1.PersistentVolumeClaim); ok && isProtectedInVain(claim) {
+			c.wake.Notify()
+		}
+	}
+	_, err := core.PersistentVolumeClaims().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    onChange,
+		UpdateFunc: func(_, obj any) { onChange(obj) },
+	})
+	if err != nil {
+		return nil, err
+	}
 	c.upstream, err = pvcprotection.NewPVCProtectionController(
 		klog.FromContext(ctx), claimInformer{core.PersistentVolumeClaims(), c}, core.Pods(), clientset{client, c})
 	return c, err
@@ -67,7 +89,7 @@ func (c *Controller) Run(ctx context.Context) {
 	wg.Go(func() { c.upstream.Run(ctx, 1) })
 	for {
 		var recheck <-chan time.Time
-		if c.requeueUnused() > 0 {
+		if c.releaseUnbound(ctx)+c.requeueUnused() > 0 {
 			recheck = time.After(recheckInterval)
 		}
 		select {
@@ -77,6 +99,30 @@ func (c *Controller) Run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// isProtectedInVain reports whether the finalizer delays the deletion of a claim that has no volume.
+func isProtectedInVain(claim *v1.PersistentVolumeClaim) bool {
+	return claim.DeletionTimestamp != nil && claim.Spec.VolumeName == "" && slices.Contains(claim.Finalizers, finalizer)
+}
+
+// releaseUnbound removes the finalizer from the deleted claims that have no volume, and reports how many of those
+// updates have failed. The resource version makes an update fail if the claim has been bound meanwhile.
+func (c *Controller) releaseUnbound(ctx context.Context) (failures int) {
+	claims, _ := c.claims.List(labels.Everything()) // a cache has no errors
+	for _, claim := range claims {
+		if !isProtectedInVain(claim) {
+			continue
+		}
+		claim = claim.DeepCopy()
+		claim.Finalizers = slices.DeleteFunc(claim.Finalizers, func(name string) bool { return name == finalizer })
+		_, err := c.client.CoreV1().PersistentVolumeClaims(claim.Namespace).Update(ctx, claim, metav1.UpdateOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
+			klog.FromContext(ctx).V(2).Info("cannot release a deleted claim that has no volume", "claim", klog.KObj(claim), "err", err)
+			failures++
+		}
+	}
+	return failures
 }
 
 // requeueUnused returns the deferred claims that no static pod uses to upstream's controller, and
@@ -109,7 +155,7 @@ func (c *Controller) deferRelease(claim *v1.PersistentVolumeClaim) bool {
 }
 
 func (c *Controller) inUse(claim *v1.PersistentVolumeClaim) bool {
-	if c.staticPods == nil {
+	if c.staticPods == nil || claim.Spec.VolumeName == "" {
 		return false
 	}
 	pods, known := c.staticPods()

@@ -19,14 +19,17 @@ func TestStaticPodsProtectTheirClaims(t *testing.T) {
 		deleted := func(name string) *v1.PersistentVolumeClaim {
 			return &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 				Namespace: "a", Name: name, UID: types.UID(name), DeletionTimestamp: &metav1.Time{}, Finalizers: []string{finalizer},
-			}}
+			}, Spec: v1.PersistentVolumeClaimSpec{VolumeName: name}}
 		}
 		podWith := func(namespace, claim string) *v1.Pod {
 			return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}, Spec: v1.PodSpec{Volumes: []v1.Volume{{
 				VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}},
 			}}}}
 		}
-		client := fake.NewClientset(deleted("used"), deleted("unused"))
+		unbound, mirror := deleted("unbound"), podWith("a", "unbound")
+		unbound.Spec.VolumeName = ""
+		mirror.Spec.NodeName = "node"
+		client := fake.NewClientset(deleted("used"), deleted("unused"), unbound, mirror)
 		factory := informers.NewSharedInformerFactory(client, 0)
 		var static atomic.Pointer[[]*v1.Pod]
 		ctx, cancel := context.WithCancel(t.Context())
@@ -49,12 +52,12 @@ func TestStaticPodsProtectTheirClaims(t *testing.T) {
 			used, unused bool // whether the claim of that name is protected
 		}{
 			{"before the kubelet has read its sources", nil, true, true},
-			{"with a static pod that has no mirror", &[]*v1.Pod{podWith("a", "used"), podWith("b", "unused")}, true, false},
+			{"with a static pod that has no mirror", &[]*v1.Pod{podWith("a", "used"), podWith("b", "unused"), mirror}, true, false},
 			{"after its removal", &[]*v1.Pod{}, false, false},
 		} {
 			static.Store(step.pods)
 			time.Sleep(5 * time.Second)
-			for name, want := range map[string]bool{"used": step.used, "unused": step.unused} {
+			for name, want := range map[string]bool{"used": step.used, "unused": step.unused, "unbound": false} {
 				claim, err := client.CoreV1().PersistentVolumeClaims("a").Get(ctx, name, metav1.GetOptions{})
 				if got := err == nil && len(claim.Finalizers) > 0; got != want {
 					t.Errorf("%s: claim %q is protected: got %v, want %v", step.name, name, got, want)
