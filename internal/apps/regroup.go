@@ -37,11 +37,15 @@ func match(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
 	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
-	for _, matches := range []func(*application, grouping.Application) bool{hasName, sharesObject, sharesFile, sharesResource, sharesPrograms, sharesChart} {
+	for _, rule := range []struct {
+		matches func(*application, grouping.Application) bool
+		isGuess bool
+	}{{hasName, false}, {sharesObject, false}, {sharesFile, false}, {sharesResource, true}, {sharesPrograms, true}, {sharesChart, true}} {
 		for _, source := range in.applications {
 			for _, name := range slices.Sorted(maps.Keys(left)) {
-				if apps[source.Name] == nil && matches(left[name], source) {
-					apps[source.Name] = left[name]
+				if a := left[name]; apps[source.Name] == nil && rule.matches(a, source) {
+					a.noteMatch(source, rule.isGuess)
+					apps[source.Name] = a
 					delete(left, name)
 				}
 			}

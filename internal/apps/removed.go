@@ -22,6 +22,7 @@ func (c *Controller) rememberRemoved(old map[string]*application) {
 		if a := old[name]; c.apps[name] == nil {
 			a.answer(errRemoved)
 			a.noteDataRisk()
+			a.withdrawRename()
 			a.RemovedAt = time.Now()
 			c.removed = append(c.removed, a)
 		}

@@ -118,6 +118,9 @@ func (a *application) heldProblems() []manifest.Problem {
 		outcome = "is not started"
 	}
 	for i, p := range problems {
+		if i == 0 && a.forward.change == revision.Edited {
+			p.Hint = a.withRename(p.Hint)
+		}
 		hint := fmt.Sprintf("the change is held, and application %s %s; %s", a.name, outcome, p.Hint)
 		problems[i] = a.attribute(p)
 		problems[i].Hint = strings.TrimSuffix(hint, "; ")
@@ -132,7 +135,7 @@ func (a *application) lastHoldProblems() []health.Problem {
 	for _, p := range a.lastHold.problems {
 		p = a.attribute(p)
 		p.Severity = health.Warning
-		p.Hint = strings.TrimSuffix(fmt.Sprintf("the change was held before the stop, and is checked again when application %s starts; %s", a.name, p.Hint), "; ")
+		p.Hint = strings.TrimSuffix(fmt.Sprintf("the change was held before the stop, and is checked again when application %s starts; %s", a.name, a.withRename(p.Hint)), "; ")
 		problems = append(problems, p)
 	}
 	return problems
@@ -242,6 +245,7 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
 		p.Hint += "; the files are not applied because of an earlier rollback: to apply them as they are, change the annotation " + rollout.RetryAnnotation
 	}
+	p.Hint = a.withRename(p.Hint)
 	return p
 }
 
@@ -280,6 +284,7 @@ func (a *application) rolledBackProblem() health.Problem {
 	case a.Phase == revision.Failed:
 		p.Hint = fmt.Sprintf("revision %d has been applied since, and has failed too; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
 	}
+	p.Hint = a.withRename(p.Hint)
 	return p
 }
 
@@ -415,6 +420,9 @@ func (a *application) view(f revision.Facts) control.Application {
 
 	for _, r := range a.History {
 		entry := control.Revision{Number: r.Number, Time: r.Time, Commit: r.Commit, Images: r.Images, Outcome: string(r.Outcome), Message: r.Message}
+		if a.Rename != nil && a.Rename.Revision == r.Number {
+			entry.Message = strings.TrimSuffix(takenAsRename(a.Rename)+"; "+r.Message, "; ")
+		}
 		if r.Number == a.Active.Number {
 			view.Revision = r.Number
 			if good := a.LastGood(); good != nil {

@@ -187,6 +187,9 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	}
 	c.noteReconfigurations(ctx, a, p)
 	a.Apply(&p.to, trial, time.Now())
+	if a.forward.change == revision.Edited {
+		a.noteRenamed()
+	}
 	a.keepStoppedData(p.edit.After)
 	a.passPlaces(p.edit)
 	// After a restart, an outdated record would start the old version on data that the new one has changed.

@@ -15,6 +15,7 @@
 package revision
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -96,6 +97,8 @@ type Record struct {
 	Received map[string]int `json:"received,omitempty"`
 	// Merges are the applications that have become part of this one, the oldest first.
 	Merges []Merge `json:"merges,omitempty"`
+	// Rename is the latest guess of that kind, or nil.
+	Rename *Rename `json:"rename,omitempty"`
 	// Imported are the tags that a local archive has moved since they were resolved.
 	Imported []string `json:"imported,omitempty"`
 	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].
@@ -111,6 +114,14 @@ type UpdateFailure struct {
 	Message string    `json:"message"`
 	// Images are those of the applied revision at that time. The failure says nothing about other images.
 	Images []string `json:"images"`
+}
+
+// A Rename is the node's guess that new files continue an application whose own files were removed.
+type Rename struct {
+	// From is the name that the application had.
+	From string `json:"from"`
+	// Revision is the first revision of the new files, or 0 until they have been applied.
+	Revision int `json:"revision,omitempty"`
 }
 
 // A Merge is the end of an application whose documents have all moved to another.
@@ -192,6 +203,12 @@ func (r *Record) Awaited() []poddata.Location {
 // IsRestarting reports whether the revision on trial is the last good one, whose pods were only replaced.
 func (r *Record) IsRestarting() bool {
 	return r.Fallback != nil && r.Fallback.Number == r.Active.Number
+}
+
+// IsRenaming reports whether the last good revision is still from before [Record.Rename]. A hold or a rollback then
+// concerns an application that the owner may have meant to delete.
+func (r *Record) IsRenaming() bool {
+	return r.Rename != nil && (r.Rename.Revision == 0 || cmp.Or(r.Fallback, r.Active).Number < r.Rename.Revision)
 }
 
 // Works reports whether the active revision is good, or follows a good one and has not failed. r may be nil.
