@@ -19,7 +19,7 @@ func (r *run) checkObjects(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, rejection := range rejections {
+	for _, rejection := range slices.Concat(rejections, r.grownTemplates()) {
 		r.addRejection(rejection)
 	}
 	return nil

@@ -1,0 +1,48 @@
+package preflight
+
+import (
+	"strings"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+)
+
+func TestChartGrowsTheClaimsOfAStatefulSet(t *testing.T) {
+	set := func(size string) string {
+		templates := "replicas: 2, volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: " + size + "}}}}], "
+		return strings.NewReplacer("Deployment", "StatefulSet", "selector:", templates+"selector:").Replace(web("web:1", "", ""))
+	}
+	const remedy = `to grow the claims while the pods keep running, run ` +
+		`"holdfast kubectl patch pvc data-web-0 -n default -p 'spec: {resources: {requests: {storage: 2Gi}}}'", ` +
+		`"holdfast kubectl patch pvc data-web-1 -n default -p 'spec: {resources: {requests: {storage: 2Gi}}}'", ` +
+		`"holdfast kubectl delete statefulset web -n default --cascade=orphan"; or undo the edit`
+
+	for name, tc := range map[string]struct {
+		isFile, hasHook, isDeleted bool
+		want                       string
+	}{
+		"a chart":           {want: remedy},
+		"after the remedy":  {isDeleted: true},
+		"a hook may delete": {hasHook: true},
+		"a file":            {isFile: true},
+	} {
+		r := edit(t, set("1Gi"), set("2Gi"))
+		r.Opaque = tc.hasHook
+		if !tc.isFile {
+			r.Rendered = sets.New(r.After[0].Key)
+		}
+		n := servingNode(r.Before...)
+		if tc.isDeleted {
+			n.objects = nil
+		}
+
+		found, got := n.check(t, r), ""
+		for _, p := range found.Problems() {
+			got += p.Hint
+		}
+		// The node must not create the deleted StatefulSet again as it was.
+		if got != tc.want || len(found.Immutable()) != len(found.Problems()) {
+			t.Errorf("%s: got %q for %v, want %q", name, got, found.Immutable(), tc.want)
+		}
+	}
+}
