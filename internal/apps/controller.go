@@ -97,13 +97,11 @@ type Controller struct {
 	views   atomic.Pointer[[]control.Application]
 	wake    notify.Signal
 	calls   chan call
-	imports imports
-	awaited awaitedImages
+	images  imageTracker
 	running sync.WaitGroup
 
 	declarations atomic.Pointer[writers.Declarations]
-	places       atomic.Pointer[workload.Places]
-	loaded       chan struct{} // closed once places is set
+	places       *published[workload.Places]
 
 	reported atomic.Pointer[chan struct{}] // closed and replaced after each update of views
 
@@ -112,9 +110,8 @@ type Controller struct {
 	// received is the last input, or nil if it must be grouped again. input is the same without deferred moves.
 	received, input *input
 	apps            map[string]*application
-	// removed are the applications whose files are gone; see returnWindow.
-	removed []*application
-	store   recordStore
+	removed         removedRecords
+	store           recordStore
 	// locked is set from a start without the encryption key until the key is back. Applications with
 	// incomplete records are left alone meanwhile, and nothing is saved or pruned.
 	locked bool
@@ -165,13 +162,13 @@ func New(cfg Config) *Controller {
 		cfg:     cfg,
 		wake:    notify.NewSignal(),
 		calls:   make(chan call),
-		loaded:  make(chan struct{}),
+		places:  newPublished[workload.Places](),
 		apps:    map[string]*application{},
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
 	c.reported.Store(new(make(chan struct{})))
-	c.stamper = stamper{cfg: cfg, wake: c.wake}
+	c.stamper = stamper{cluster: cfg.Cluster, metadata: cfg.Metadata, keyFile: filepath.Join(cfg.StateDir, "config-digest.key"), wake: c.wake, log: cfg.Log}
 	return c
 }
 
@@ -192,8 +189,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	c.publishPins()
 	c.publishDeclarations()
-	c.publishPlaces()
-	close(c.loaded)
+	c.places.set(keptPlacesOf(c.sorted()))
 
 	var chartsReconciled, valuesChanged <-chan struct{}
 	if c.cfg.Charts != nil {
@@ -260,7 +256,7 @@ func (c *Controller) load() error {
 			if a := newApplication(name, record); record.RemovedAt.IsZero() {
 				c.apps[name] = a
 			} else if !record.Incomplete {
-				c.removed = append(c.removed, a)
+				c.removed.apps = append(c.removed.apps, a)
 			}
 		}
 	}
@@ -289,7 +285,7 @@ func (c *Controller) round(ctx context.Context) error {
 	if c.locked && !c.store.Locked() {
 		c.unlock()
 	}
-	c.expireRemoved()
+	c.removed.expire()
 	if in != c.received {
 		c.setInput(in)
 	}
@@ -302,7 +298,7 @@ func (c *Controller) round(ctx context.Context) error {
 		return fmt.Errorf("find the edits that were pending at the upgrade: %w", err)
 	}
 	c.noteImports()
-	for _, a := range c.removed {
+	for _, a := range c.removed.apps {
 		c.wakeAt(a.RemovedAt.Add(returnWindow))
 	}
 
@@ -345,7 +341,7 @@ func (c *Controller) save() error {
 		return fmt.Errorf("save the revisions: %w", errLocked)
 	}
 	records := map[string]*revision.Record{}
-	for _, a := range c.removed {
+	for _, a := range c.removed.apps {
 		records[a.name] = a.Record
 	}
 	for name, a := range c.apps {

@@ -10,9 +10,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 func TestHeldEditSparesTheRateLimit(t *testing.T) {
@@ -33,34 +31,12 @@ func TestHeldEditSparesTheRateLimit(t *testing.T) {
 	})
 }
 
-func TestDownloadsNameTheirApplications(t *testing.T) {
-	const pinned = "@sha256:0123456789012345678901234567890123456789012345678901234567890123"
-	c := New(Config{Cluster: &rollout.Cluster{Downloads: func() control.Downloads {
-		return control.Downloads{{Image: "docker.io/library/web:latest"}, {Image: "web" + pinned}, {Image: "tool:1"}}
-	}}})
-	c.views.Store(&[]control.Application{
-		{Name: "new"},
-		{Name: "restored", Revision: 2, History: []control.Revision{{Number: 1, Images: []string{"tool:1"}}, {Number: 2, Images: []string{"web:latest" + pinned}}}},
-	})
-	defer c.awaited.add("new", pinning.Request{Container: v1.Container{Image: "web"}})()
-	c.awaited.add("new", pinning.Request{Container: v1.Container{Image: "tool:1"}})()
-
-	var got [][]string
-	for _, d := range c.Downloads() {
-		got = append(got, d.Applications)
-	}
-	if diff := cmp.Diff(got, [][]string{{"new"}, {"restored"}, nil}); diff != "" {
-		t.Errorf("got -, want +:\n%s", diff)
-	}
-}
-
 func TestLoadedImageEndsItsPull(t *testing.T) {
-	c := New(Config{})
-	c.apps = running(t, "web=Deployment/web@v1 db=Deployment/db@v1").apps
+	c := running(t, "web=Deployment/web@v1 db=Deployment/db@v1")
 	var canceled []string
 	for name, a := range c.apps {
 		a.forward = &check{cancel: func() { canceled = append(canceled, name) }}
-		defer c.awaited.add(name, pinning.Request{Container: v1.Container{Image: name + ":2"}})()
+		defer c.images.await(name, pinning.Request{Container: v1.Container{Image: name + ":2"}})()
 	}
 
 	c.OnImagesImported([]string{"docker.io/library/web:2"})

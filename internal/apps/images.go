@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -84,7 +83,7 @@ func (c *Controller) resolveTag(ctx context.Context, p *plan, image rollout.Imag
 	if p.dryRun {
 		return c.cfg.Pins.Peek(ctx, request)
 	}
-	defer c.awaited.add(p.application, request)()
+	defer c.images.await(p.application, request)()
 	return c.cfg.Pins.Latest(ctx, request)
 }
 
@@ -267,7 +266,7 @@ func (c *Controller) patch(ctx context.Context, key manifest.Key, patch string) 
 func (c *Controller) publishPins() {
 	workloads := map[health.Object]pinning.Workload{}
 	var retained []pinning.Digests
-	for _, a := range slices.Concat(c.removed, c.sorted()) {
+	for _, a := range slices.Concat(c.removed.apps, c.sorted()) {
 		if a.Active == nil {
 			continue
 		}
@@ -288,25 +287,14 @@ func (c *Controller) publishPins() {
 	c.cfg.Pins.Set(workloads, retained)
 }
 
-// imports collects the names of imported images until the next round.
-type imports struct {
-	mu   sync.Mutex // guards the field below
-	refs []string
-}
-
 // OnImagesImported repeats failed and running pulls at once, and makes a revision of each moved tag. It never blocks.
 func (c *Controller) OnImagesImported(refs []string) {
-	c.imports.mu.Lock()
-	defer c.imports.mu.Unlock()
-	c.imports.refs = append(c.imports.refs, refs...)
+	c.images.addImported(refs)
 	c.wake.Notify()
 }
 
 func (c *Controller) noteImports() {
-	c.imports.mu.Lock()
-	refs := c.imports.refs
-	c.imports.refs = nil
-	c.imports.mu.Unlock()
+	refs := c.images.takeImported()
 	if len(refs) == 0 {
 		return
 	}
@@ -316,7 +304,7 @@ func (c *Controller) noteImports() {
 	}
 	for _, a := range c.apps {
 		a.onInputChanged()
-		if slices.ContainsFunc(c.awaited.of(a.name), isImported) {
+		if c.images.awaits(a.name, isImported) {
 			a.dropChecks() // their pull may wait long for a registry that does not respond
 		}
 		for _, tag := range a.pinnedTags() {

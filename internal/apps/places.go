@@ -6,48 +6,45 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
-// KeptPlaces returns the [revision.Record.KeptPlaces] of all applications, once Run has read the records. It is
-// safe for concurrent use.
+// A place is the CPU and memory that the scheduler has granted to one pod. A stop normally frees the places of an
+// application. But if an edit is held, the owner is probably stopping the application only to copy its data. A pending
+// pod of another application must not take the memory meanwhile, or the application could not start again. So such a
+// stop keeps the places, in [revision.Record.KeptPlaces], and the scheduler counts them as used.
+
+// KeptPlaces returns the kept places of all applications, once Run has read the records. It is safe for concurrent use.
 func (c *Controller) KeptPlaces(ctx context.Context) (workload.Places, error) {
-	select {
-	case <-c.loaded:
-		return *c.places.Load(), nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return c.places.get(ctx)
 }
 
-func (c *Controller) publishPlaces() {
-	var all workload.Places
-	for _, a := range c.apps {
+func keptPlacesOf(apps []*application) (all workload.Places) {
+	for _, a := range apps {
 		all = append(all, a.KeptPlaces...)
 	}
-	c.places.Store(&all)
+	return all
 }
 
-// placesToKeep returns the places that an application keeps once the workloads among objects are stopped. Only a stop
-// during a hold keeps any, because the owner may be following the remedy of a move.
-func (c *Controller) placesToKeep(ctx context.Context, a *application, objects []manifest.Document) (workload.Places, error) {
-	places := a.KeptPlaces
-	isHeld := c.facts(a).Invalid || (a.forward != nil && len(a.forward.result.problems) > 0)
-	if !isHeld && len(places) == 0 {
-		return nil, nil
+// keepPlaces adds the places of the workloads among objects, which are about to be stopped, if an edit is held.
+func (a *application) keepPlaces(objects []manifest.Document, f revision.Facts, snapshot snapshotFunc) error {
+	isHeld := f.Invalid || (a.forward != nil && len(a.forward.result.problems) > 0)
+	if !isHeld && len(a.KeptPlaces) == 0 {
+		return nil
 	}
-	s, err := c.cfg.Cluster.Snapshot(ctx)
+	s, err := snapshot()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, d := range objects {
 		if rollout.IsLongRunning(d.Key) {
-			places = places.With(rollout.WorkloadKey(d.Key), s.Pods())
+			a.KeptPlaces = a.KeptPlaces.With(rollout.WorkloadKey(d.Key), s.Pods())
 		}
 	}
-	return places, nil
+	return nil
 }
 
 // passPlaces gives the kept places of each workload that an edit renames to its successor.
@@ -63,16 +60,16 @@ func (a *application) passPlaces(e rollout.Edit) {
 }
 
 // reviewPlaces frees the kept places once the held edit is undone, or new pods have taken them. A StatefulSet creates
-// each pod only when the one before is ready.
-func (c *Controller) reviewPlaces(a *application, snapshot snapshotFunc) error {
+// each pod only when the one before is ready, so the review may have to be repeated at reviewAt.
+func (a *application) reviewPlaces(f revision.Facts, snapshot snapshotFunc) (reviewAt time.Time, _ error) {
 	switch {
 	case len(a.KeptPlaces) == 0:
-	case a.run == stopped && a.runsSource() && !c.facts(a).Invalid:
+	case a.run == stopped && a.runsSource() && !f.Invalid:
 		a.KeptPlaces = nil
 	case a.run == following && !a.progress.Applying && !a.frozen:
 		s, err := snapshot()
 		if err != nil {
-			return err
+			return time.Time{}, err
 		}
 		shares := workload.Count(s.Pods())
 		awaitsPod := func(d manifest.Document) bool {
@@ -80,10 +77,9 @@ func (c *Controller) reviewPlaces(a *application, snapshot snapshotFunc) error {
 			return shares[key].Bound < min(a.KeptPlaces.Count(key), int(rollout.ReplicasOf(d)))
 		}
 		if slices.ContainsFunc(a.objects, awaitsPod) {
-			c.wakeAt(time.Now().Add(rollout.SlowPollInterval))
-		} else {
-			a.KeptPlaces = nil
+			return time.Now().Add(rollout.SlowPollInterval), nil
 		}
+		a.KeptPlaces = nil
 	}
-	return nil
+	return time.Time{}, nil
 }

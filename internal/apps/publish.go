@@ -26,7 +26,7 @@ func (c *Controller) publish(ctx context.Context, snapshot snapshotFunc) error {
 	}
 
 	c.reservePorts(apps)
-	c.publishPlaces()
+	c.places.set(keptPlacesOf(apps))
 	c.publishPins() // before any pod of a new revision can exist
 	c.publishDeclarations()
 	c.cfg.Applier.Update(desired)

@@ -22,12 +22,12 @@ import (
 // setInput regroups the applications.
 func (c *Controller) setInput(in *input) {
 	before := c.sorted()
-	c.recallRemoved(in)
+	c.removed.recall(c.apps, in)
 	old := match(c.apps, in)
 	c.received = in
 	c.input = deferMoves(in, old)
 	c.apps = regroup(old, c.input)
-	c.rememberRemoved(old)
+	c.removed.remember(old, c.apps, c.input)
 	c.handOverFirstChecks(before)
 }
 

@@ -68,7 +68,7 @@ func follow(c *Controller, in *input, names ...string) {
 
 // running returns a controller whose applications are all good.
 func running(t *testing.T, words string) *Controller {
-	c, in := &Controller{}, inputOf(t, words)
+	c, in := New(Config{}), inputOf(t, words)
 	follow(c, in, slices.Collect(maps.Values(in.owners))...)
 	c.each(func(a *application) { a.Accept() })
 	return c

@@ -24,7 +24,7 @@ func TestRecordOutlivesItsFiles(t *testing.T) {
 				record := c.apps["shop"].Record
 				follow(c, inputOf(t, ""))
 				time.Sleep(tc.absence)
-				c.expireRemoved()
+				c.removed.expire()
 				follow(c, inputOf(t, tc.returned))
 				if got := c.sorted()[0].Record == record; got != tc.want {
 					t.Errorf("has its old record: got %v, want %v", got, tc.want)

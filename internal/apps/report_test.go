@@ -134,12 +134,13 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	downloads := control.Downloads{{Image: "web:2"}}
 	c.cfg.Cluster = &rollout.Cluster{Downloads: func() control.Downloads { return downloads }}
 	a.back.running = make(chan attempt)
-	defer c.awaited.add("web", pinning.Request{Container: v1.Container{Image: "web:1"}})()
-	c.noteMissingImages(a)
+	c.views.Store(&[]control.Application{{Name: "web"}})
+	defer c.images.await("web", pinning.Request{Container: v1.Container{Image: "web:1"}})()
+	c.followDownloads(a)
 	wantHint("the rollback to revision 1 is still being checked")
 
 	downloads = append(downloads, control.Download{Image: "docker.io/library/web:1"})
-	c.noteMissingImages(a)
+	c.followDownloads(a)
 	wantHint("the rollback to revision 1 waits for its images")
 }
 

@@ -9,9 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +19,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
@@ -34,8 +35,12 @@ import (
 //
 // A stamp follows the documents that are applied. A held change does not change it, and a rollback restores it.
 type stamper struct {
-	cfg  Config
+	cluster  *rollout.Cluster
+	metadata metadata.Interface
+	keyFile  string
+	// wake is notified when an object in watched has changed.
 	wake notify.Signal
+	log  *slog.Logger
 
 	// key is the HMAC key of the stamps. It is nil until a workload needs it.
 	key []byte
@@ -70,7 +75,7 @@ func (s *stamper) stamps(ctx context.Context, docs []manifest.Document, snapshot
 	s.watched.Store(&external)
 	s.watches.Sync(ctx, maps.Keys(kinds), s.watch)
 	for _, key := range external {
-		data, err := s.cfg.Cluster.Data(ctx, key)
+		data, err := s.cluster.Data(ctx, key)
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +101,7 @@ func (s *stamper) stampOf(d manifest.Document, content map[manifest.Key]rollout.
 		if err == nil {
 			return digestOfConfig(s.key, rollout.ConfigOf(d), content), nil
 		}
-		s.cfg.Log.Error("cannot restart a workload on changes of its configuration", "object", d.Key.String(), "err", err)
+		s.log.Error("cannot restart a workload on changes of its configuration", "object", d.Key.String(), "err", err)
 	}
 
 	present, err := snapshot()
@@ -112,11 +117,10 @@ func (s *stamper) loadKey() error {
 	if s.key != nil {
 		return nil
 	}
-	path := filepath.Join(s.cfg.StateDir, "config-digest.key")
-	key, err := os.ReadFile(path)
+	key, err := os.ReadFile(s.keyFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		key = []byte(rand.Text())
-		err = atomicfile.Write(path, key, 0o600)
+		err = atomicfile.Write(s.keyFile, key, 0o600)
 	}
 	if err != nil {
 		return err
@@ -146,7 +150,7 @@ func (s *stamper) watch(ctx context.Context, kind string) {
 		}
 	}
 	listwatch.New(listwatch.Config[object]{
-		Source: listwatch.Typed[object](s.cfg.Metadata.Resource(v1.SchemeGroupVersion.WithResource(strings.ToLower(kind) + "s"))),
+		Source: listwatch.Typed[object](s.metadata.Resource(v1.SchemeGroupVersion.WithResource(strings.ToLower(kind) + "s"))),
 		Sink: &listwatch.Funcs[object]{
 			Keep:      listwatch.DropManagedFields[object],
 			OnReplace: func([]object) { s.wake.Notify() },

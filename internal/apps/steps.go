@@ -21,14 +21,16 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if err := c.observe(ctx, a, snapshot); err != nil {
 		return err
 	}
-	if err := c.reviewPlaces(a, snapshot); err != nil {
+	reviewAt, err := a.reviewPlaces(c.facts(a), snapshot)
+	if err != nil {
 		return err
 	}
+	c.wakeAt(reviewAt)
 
 	c.reviewLeftBehind(ctx, a)
 	a.reviewAwaitedVolumes(c.facts(a))
 	a.reviewRequest()
-	c.releaseDuringDownload(a)
+	c.followDownloads(a)
 	for {
 		facts := c.facts(a)
 		if a.dropStaleChecks(facts) {
@@ -52,9 +54,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if a.isUnconfirmed() {
 		c.confirm(ctx, a)
 	}
-	c.releaseDuringDownload(a) // for a check that has just begun
-	c.noteDownload(a)
-	c.noteMissingImages(a)
+	c.followDownloads(a) // for a check that has just begun
 	c.wakeAt(a.observeAt)
 	c.wakeAt(a.forward.wakeAt())
 	c.wakeAt(a.back.wakeAt())

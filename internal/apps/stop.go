@@ -73,16 +73,15 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	if err := c.cfg.Checks.CheckStop(ctx, selected(a.objects)); err != nil {
 		return err
 	}
-	places, err := c.placesToKeep(ctx, a, selected(a.objects))
-	if err != nil {
+	snapshot := func() (*rollout.Snapshot, error) { return c.cfg.Cluster.Snapshot(ctx) }
+	if err := a.keepPlaces(selected(a.objects), c.facts(a), snapshot); err != nil {
 		return err
 	}
-	a.KeptPlaces = places
 	a.noteDataRisk()
 	if err := c.save(); err != nil {
 		return err
 	}
-	c.publishPlaces()
+	c.places.set(keptPlacesOf(c.sorted()))
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
