@@ -62,13 +62,19 @@ type application struct {
 	// search and missing say which data an unconfirmed application lacks.
 	search  dataSearch
 	missing []datacheck.Gone
+	// downDeadline is when the pods of DownWorkloads start unchecked. It is zero once their data has been checked.
+	downDeadline time.Time
 }
 
 func newApplication(name string, record *revision.Record) *application {
 	if record.Mode == revision.Paused && len(record.StoppedWorkloads) == 0 {
 		record.PausedByOwner = true // 0.7.0 and earlier did not record that
 	}
-	return &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now()}
+	a := &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now(), downDeadline: time.Now()}
+	if a.run == confirming && !record.Incomplete { // otherwise no check of the data will come
+		a.downDeadline = time.Now().Add(downTimeout)
+	}
+	return a
 }
 
 // runsSource reports whether the source is known to equal the active revision.

@@ -68,6 +68,11 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 	c.running.Go(func() {
 		defer cancel()
 		result := c.evaluate(ctx, &p, r, &k.movesNoData)
+		if len(result.problems) == 0 {
+			if err := c.deleteMovedWorkloads(ctx, p.edit, r.History); err != nil {
+				result = failure(p.to.Documents[0], err)
+			}
+		}
 		running <- attempt{p, result}
 		c.wake.Notify()
 	})

@@ -76,6 +76,8 @@ type Config struct {
 	Parser   *manifest.Parser
 	// ReservePorts receives, in each round, the ports of the host that the active revisions request.
 	ReservePorts func([]hostport.Reservation)
+	// CheckHostPath returns an error if the kubelet would not mount a hostPath volume now.
+	CheckHostPath func(ctx context.Context, path string) error
 	// Rescan returns once Update has received the present content of the sources.
 	Rescan func(context.Context) error
 
@@ -102,6 +104,7 @@ type Controller struct {
 
 	declarations atomic.Pointer[writers.Declarations]
 	places       *published[workload.Places]
+	down         *published[heldWorkloads]
 
 	reported atomic.Pointer[chan struct{}] // closed and replaced after each update of views
 
@@ -163,6 +166,7 @@ func New(cfg Config) *Controller {
 		wake:    notify.NewSignal(),
 		calls:   make(chan call),
 		places:  newPublished[workload.Places](),
+		down:    newPublished[heldWorkloads](),
 		apps:    map[string]*application{},
 		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
 		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
@@ -190,6 +194,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	c.publishPins()
 	c.publishDeclarations()
 	c.places.set(keptPlacesOf(c.sorted()))
+	c.down.set(heldWorkloadsOf(c.sorted()))
 
 	var chartsReconciled, valuesChanged <-chan struct{}
 	if c.cfg.Charts != nil {
@@ -327,6 +332,7 @@ func (c *Controller) round(ctx context.Context) error {
 	}
 
 	// What already ran must start without a successful write. A revision that needs its record has saved it.
+	c.down.set(heldWorkloadsOf(apps))
 	errs = append(errs, c.save())
 	errs = append(errs, c.publish(ctx, snapshot))
 	c.report()

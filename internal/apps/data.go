@@ -20,7 +20,7 @@ const reviewInterval = time.Minute
 
 // historyOf returns what the record of an application says about its data.
 func historyOf(name string, r *revision.Record) datacheck.History {
-	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed, Stopped: r.StoppedData}
+	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed, Stopped: r.StoppedData, Down: r.DownWorkloads}
 	h.NeverWorked = h.HasFailed && r.Fallback == nil
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind

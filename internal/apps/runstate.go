@@ -73,6 +73,9 @@ func (a *application) setRun(next runState) {
 	if next != reviving && next != stopping { // the stop of one workload may return to reviving
 		a.revived = nil
 	}
+	if !a.isUnconfirmed() && next != stopping {
+		a.DownWorkloads = nil
+	}
 	if next == following {
 		a.StoppedData = nil
 		a.observeSoon()
@@ -136,6 +139,7 @@ func (c *Controller) enter(a *application, next runState, update func(*revision.
 // confirm decides whether an unconfirmed application may run.
 func (c *Controller) confirm(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
+	a.reviewDown()
 	a.missing = a.missingData(a.search.gone, c.facts(a))
 	a.setRun(a.confirmedState())
 }

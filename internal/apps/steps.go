@@ -15,6 +15,7 @@ type snapshotFunc func() (*rollout.Snapshot, error)
 
 // advance takes the steps of one application until it must wait.
 func (c *Controller) advance(ctx context.Context, a *application, snapshot snapshotFunc) error {
+	a.reviewDown()
 	if err := c.readSource(ctx, a); err != nil {
 		return err
 	}

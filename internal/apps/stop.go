@@ -171,6 +171,11 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 		return nil, err
 	}
 
+	stop, err := c.cfg.Checks.Data.PrepareStop(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+
 	workloads := sets.New[manifest.Key]()
 	for _, d := range objects {
 		if pod, _ := d.Pod(); pod != nil && !rollout.IsJob(d.Key) {
@@ -191,5 +196,5 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 		return nil, err
 	}
 	// Some programs write their first file when they stop.
-	return c.cfg.Checks.Data.Stored(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) }), s)
+	return stop.DataOf(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) })...), nil
 }

@@ -57,11 +57,14 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 
 	result := make(chan []datacheck.Gone, 1) // buffered, because an abandoned attempt has no receiver
 	s.running = result
-	name, data := a.name, a.StoppedData
+	name, data, isGuarded := a.name, a.StoppedData, c.guardedData(a)
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(result)
 		if gone, err := c.cfg.Checks.Data.Gone(ctx, data); err == nil {
+			for i := range gone {
+				gone[i].Guarded = isGuarded(ctx, gone[i].Data)
+			}
 			result <- gone
 		} else if ctx.Err() == nil {
 			c.cfg.Log.Warn("cannot check the data of a stopped application", "name", name, "err", err)
@@ -93,7 +96,7 @@ func (a *application) missingData(gone []datacheck.Gone, f revision.Facts) []dat
 	f.Requested = revision.NoChange
 	isEdited := f.Source == "" || a.Change(f) == revision.Edited
 	return slices.DeleteFunc(slices.Clone(gone), func(g datacheck.Gone) bool {
-		return !slices.Contains(a.StoppedData, g.Data) || (g.Erased && !isEdited)
+		return !slices.Contains(a.StoppedData, g.Data) || ((g.Erased || g.Guarded) && !isEdited)
 	})
 }
 

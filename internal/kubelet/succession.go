@@ -1,10 +1,15 @@
 package kubelet
 
-import "github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
+import (
+	"context"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
+)
 
 // GuardData makes each pod that writes data wait until a policy lets it start; see package succession.
 // Upstream's kubelet does not wait. It must be called before Run.
-func (k *Kubelet) GuardData(policy succession.Policy) {
+func (k *Kubelet) GuardData(policy succession.Policy, isHeld func(context.Context, workload.Key) (bool, error)) {
 	k.pods.gate = succession.New(succession.Config{
 		Desired:  k.pods.loop.Specs,
 		Synced:   k.pods.workers.Synced,
@@ -12,8 +17,17 @@ func (k *Kubelet) GuardData(policy succession.Policy) {
 		Observed: k.env.runtime.pleg.Pods,
 		Inspect:  k.env.runtime.client.Inspect,
 		Policy:   policy,
+		IsHeld:   isHeld,
 		Recorder: k.env.events,
 		Log:      k.env.logger("succession"),
 	})
 	k.pods.syncer.SetGate(k.pods.gate)
+}
+
+// CheckHostPath returns the error with which the kubelet would refuse to mount a hostPath volume that has data.
+func (k *Kubelet) CheckHostPath(ctx context.Context, path string) error {
+	if k.env.CheckHostPath == nil {
+		return nil
+	}
+	return k.env.CheckHostPath(ctx, path, true)
 }

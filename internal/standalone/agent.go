@@ -121,12 +121,17 @@ func (a *agent) serve(ctx context.Context) error {
 		Down: func(ctx context.Context, step func(string)) error {
 			downCalls.Add(1) // This must precede stop, because serve calls downCalls.Wait as soon as the node has returned.
 			defer downCalls.Done()
+			recordData := a.prepareDownRecord(ctx, step)
 			a.downRequested.Store(true)
 			step("stopping the agent")
 			stop()
 			select {
 			case <-nodeReturned:
-				return a.down(ctx, step)
+				if err := a.down(ctx, step); err != nil {
+					return err
+				}
+				recordData()
+				return nil
 			case <-time.After(stopTimeout(ctx)):
 				step(errStopTimeout.Error() + "; it exits, and the pods are stopped without it")
 				abandon()

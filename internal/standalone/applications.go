@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/metadata"
@@ -51,19 +52,20 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
 	return apps.New(apps.Config{
-		Cluster:      cluster,
-		Checks:       checks,
-		Applier:      s.objects,
-		Charts:       s.charts,
-		Pins:         s.pins,
-		Metadata:     client,
-		Parser:       parser,
-		ReservePorts: s.ports.Reserve,
-		Rescan:       s.dir.Rescan,
-		StateDir:     s.env.in.Path("state"),
-		AppliedFile:  s.env.in.AppliedState(),
-		Automatic:    s.env.rollsBackAutomatically(),
-		Log:          s.env.logger("applications"),
+		Cluster:       cluster,
+		Checks:        checks,
+		Applier:       s.objects,
+		Charts:        s.charts,
+		Pins:          s.pins,
+		Metadata:      client,
+		Parser:        parser,
+		ReservePorts:  s.ports.Reserve,
+		CheckHostPath: s.kubelet.CheckHostPath,
+		Rescan:        s.dir.Rescan,
+		StateDir:      s.env.in.Path("state"),
+		AppliedFile:   s.env.in.AppliedState(),
+		Automatic:     s.env.rollsBackAutomatically(),
+		Log:           s.env.logger("applications"),
 		Report: func(held []manifest.Problem, rollouts []health.Problem) {
 			s.setProblems("edits", held)
 			s.setRolloutProblems("rollouts", rollouts)
@@ -135,6 +137,39 @@ func (l *failedLogs) tail(p health.Problem) (string, bool) {
 		}
 	}
 	return "", false
+}
+
+// downRecordTimeout bounds each of the two steps that record the data at "holdfast down", which a hung API or mount
+// must not prevent.
+const downRecordTimeout = 5 * time.Second
+
+// prepareDownRecord returns the function that records where the applications have data, once their pods have stopped.
+// A request with a deadline comes from a shutdown of the host, which records nothing: no operator moves data during it.
+func (a *agent) prepareDownRecord(ctx context.Context, step func(string)) (record func()) {
+	n, err := a.readyNode()
+	if _, isShutdown := ctx.Deadline(); isShutdown || err != nil || a.downRequested.Load() {
+		return func() {}
+	}
+	attempt := func(f func(context.Context) error) bool {
+		ctx, cancel := context.WithTimeout(ctx, downRecordTimeout)
+		defer cancel()
+		err := f(ctx)
+		if err != nil {
+			step("cannot record where the applications have data, so the node will not notice if you move it: " + err.Error())
+		}
+		return err == nil
+	}
+
+	var save func(context.Context) error
+	isPrepared := attempt(func(ctx context.Context) (err error) {
+		save, err = n.sources.apps.PrepareDown(ctx)
+		return err
+	})
+	return func() {
+		if isPrepared {
+			attempt(save)
+		}
+	}
 }
 
 // rollBack serves "holdfast rollback FILE".

@@ -37,7 +37,7 @@ func (s *sources) connectWriters(api *apiServer) error {
 	if s.writers, err = writers.New(cfg); err != nil {
 		return err
 	}
-	s.kubelet.GuardData(s.writers)
+	s.kubelet.GuardData(s.writers, s.apps.HoldsPods)
 	return nil
 }
 

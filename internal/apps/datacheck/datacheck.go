@@ -58,6 +58,8 @@ type History struct {
 	Awaited []poddata.Location
 	// Stopped is where the application had data when it was stopped.
 	Stopped []poddata.Location
+	// Down are the workloads that exist, but have not run since "holdfast down".
+	Down []manifest.Key
 	// WithoutData is set if the owner accepts the losses, which then cause neither a hold nor a warning.
 	WithoutData bool
 }
@@ -133,7 +135,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			continue
 		}
 
-		isLive := old != absent && snapshot.MayWrite(m.from.id.workload)
+		isLive := old != absent && snapshot.MayWrite(m.from.id.workload) && !slices.Contains(e.Down, m.from.id.workload)
 		lost, err := volumes.lossOf(ctx, e, m, isLive)
 		if err != nil {
 			return Result{}, err

@@ -359,8 +359,9 @@ func TestOutdatedCopy(t *testing.T) {
 func TestGone(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/a=host:kept", "/b=host:moved", "/c=host:emptied", "/d=claim:deleted", "/e=host:unused", "/f=host:absent"))
 	n.shell("rm -r unused/table absent")
-	stored, err := n.checker.Stored(t.Context(), n.applied, &rollout.Snapshot{})
+	stop, err := n.checker.PrepareStop(t.Context(), &rollout.Snapshot{})
 	testkit.Must(t, err)
+	stored := stop.DataOf(t.Context(), n.applied...)
 
 	n.shell("mv moved elsewhere; rm emptied/table; rmdir unused")
 	testkit.Must(t, n.checker.Cluster.Client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "deleted", metav1.DeleteOptions{}))

@@ -9,29 +9,33 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
-// Stored returns where some workloads have data. They have just been stopped, and before is the state before that.
-func (c *Checker) Stored(ctx context.Context, workloads []manifest.Document, before *rollout.Snapshot) ([]poddata.Location, error) {
-	if !rollout.HasData(workloads) {
-		return nil, nil
-	}
-	volumes, err := c.readVolumes(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
+// A Stop finds out where workloads have data once they have stopped. It has read the API before that, because
+// "holdfast down" stops the API first.
+type Stop struct {
+	volumes *volumeView
+	before  *rollout.Snapshot
+}
 
-	var data []poddata.Location
+// PrepareStop returns a Stop. before has the workloads while they still run.
+func (c *Checker) PrepareStop(ctx context.Context, before *rollout.Snapshot) (Stop, error) {
+	volumes, err := c.readVolumes(ctx, nil)
+	return Stop{volumes: volumes, before: before}, err
+}
+
+// DataOf returns where stopped workloads have data. It may wait for a dead mount.
+func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) (data []poddata.Location) {
 	for _, d := range workloads {
 		for _, m := range rollout.MountsOf(d) {
-			if !m.WritesData() || !volumes.isBound(m.Location) {
+			if !m.WritesData() || !s.volumes.isBound(m.Location) {
 				continue
 			}
 			// A running pod keeps its directory when that is renamed. Without a pod, the directory may never have existed.
-			if found := volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && before.HasReadyPod(d.Key)) {
+			if found := s.volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && s.before.HasReadyPod(d.Key)) {
 				data = append(data, m.Location)
 			}
 		}
 	}
-	return data, nil
+	return data
 }
 
 // Gone is data that is no longer at its location.
@@ -39,6 +43,8 @@ type Gone struct {
 	Data poddata.Location
 	// Erased is set for a directory that is empty, or a claim that has been deleted. Otherwise the path does not exist.
 	Erased bool
+	// Guarded is for the caller to set, if the kubelet would report the absence itself and start no pod.
+	Guarded bool
 }
 
 func (g Gone) String() string {
@@ -48,7 +54,7 @@ func (g Gone) String() string {
 	return fmt.Sprint(g.Data, " no longer exists")
 }
 
-// Gone returns those results of [Checker.Stored] that have no data any more. It may wait for a dead mount.
+// Gone returns those results of [Stop.DataOf] that have no data any more. It may wait for a dead mount.
 func (c *Checker) Gone(ctx context.Context, data []poddata.Location) ([]Gone, error) {
 	if len(data) == 0 {
 		return nil, nil

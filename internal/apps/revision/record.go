@@ -63,6 +63,8 @@ type Record struct {
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// DownWorkloads had data at "holdfast down", and have not run since.
+	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
 	// KeptPlaces are those of the pods that a stop has ended while an edit was held. Other pods cannot take them.
 	KeptPlaces workload.Places `json:"keptPlaces,omitempty"`
 	// AwaitedVolumes are the empty volumes for which an edit has been held, and those that a rollback or a

@@ -9,6 +9,8 @@
 // needs no API to run again. Of two pods with the same data, one sees that the other has passed. If the facts
 // cannot be read, a pod starts after a timeout, unless another pod has the same program on its data.
 //
+// Before all that, the node may hold the pods of a workload whose data it has yet to check, even pods that have run.
+//
 // The package starts no goroutine. A Gate is safe for concurrent use.
 package succession
 
@@ -27,6 +29,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
@@ -42,6 +45,8 @@ const (
 	lastingInterval        = 3 * time.Second
 	// errorTimeout is how long a pod waits while the facts cannot be read.
 	errorTimeout = 30 * time.Second
+	// staleStatusTime is how long a held pod may keep the status that it had when it last ran.
+	staleStatusTime = 3 * time.Second
 	// quietTime is how long a wait that ends by itself may last before that is a problem.
 	quietTime = time.Minute
 )
@@ -93,6 +98,8 @@ type Config struct {
 	Observed func() []observed.Pod
 	Inspect  func(context.Context, types.UID) (*observed.Status, error)
 	Policy   Policy
+	// IsHeld reports whether no container of a workload may start now. It fails only if ctx is done.
+	IsHeld func(context.Context, workload.Key) (bool, error)
 
 	Recorder record.EventRecorder
 	Log      *slog.Logger
@@ -141,11 +148,33 @@ func (g *Gate) Wait(ctx context.Context, pod *v1.Pod, status *observed.Status) (
 	if len(w.Data) == 0 || g.hasStarted(w.UID) {
 		return reason.Wait{}, true, nil
 	}
+	if status == nil || !hasLiveContainer(status) {
+		if isReleased, err := g.awaitRelease(ctx, w); !isReleased {
+			return reason.Wait{}, false, err
+		}
+	}
 	if status != nil && len(status.Sandboxes) > 0 {
 		g.admit(ctx, w, func(start) bool { return false })
 		return reason.Wait{}, true, nil
 	}
 	return g.wait(ctx, w)
+}
+
+// awaitRelease waits while [Config.IsHeld]. It returns early once, so that the caller publishes that the pod is not ready.
+func (g *Gate) awaitRelease(ctx context.Context, w Writer) (isReleased bool, _ error) {
+	began := time.Now()
+	for attempt := 1; ; attempt++ {
+		if isHeld, err := g.cfg.IsHeld(ctx, w.Workload); !isHeld {
+			return err == nil, err
+		}
+		if _, noted := g.snapshot(w.UID); noted.pod == (health.Object{}) && time.Since(began) >= staleStatusTime {
+			g.noteWait(w, nil)
+			return false, nil
+		}
+		if !retry.Sleep(ctx, retry.Backoff(attempt, minBackoff, maxBackoff)) {
+			return false, ctx.Err()
+		}
+	}
 }
 
 func (g *Gate) wait(ctx context.Context, w Writer) (why reason.Wait, mayStart bool, _ error) {

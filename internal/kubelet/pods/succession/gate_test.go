@@ -19,6 +19,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -56,6 +57,8 @@ type fakeNode struct {
 	observed []observed.Pod
 	records  map[types.UID]map[string]string
 	stopAt   time.Time
+	// heldUntil is the end of a hold of all workloads.
+	heldUntil time.Time
 
 	unsynced bool
 	lasting  bool
@@ -75,6 +78,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 		Observed: func() []observed.Pod { return n.observed },
 		Inspect:  func(_ context.Context, uid types.UID) (*observed.Status, error) { return n.status(uid), nil },
 		Policy:   n,
+		IsHeld:   func(context.Context, workload.Key) (bool, error) { return time.Now().Before(n.heldUntil), nil },
 		Recorder: &record.FakeRecorder{},
 		Log:      slog.New(slog.DiscardHandler),
 	})
@@ -247,4 +251,30 @@ func TestLastingWaitShowsInTheStatus(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHeldWorkload(t *testing.T) {
+	for name, tc := range map[string]struct{ runs, wantHeld bool }{"a pod that has run": {wantHeld: true}, "a pod that runs": {runs: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newFakeNode(t)
+			n.heldUntil = time.Now().Add(time.Minute)
+			if !tc.runs {
+				n.stopAt = time.Now()
+			}
+			pod := podOf("db-0", "/db")
+			n.add(pod)
+
+			published := 0
+			for {
+				_, mayStart, err := n.gate.Wait(t.Context(), pod, n.status(pod.UID))
+				if mayStart || err != nil {
+					break
+				}
+				published++
+			}
+			if wasHeld := !time.Now().Before(n.heldUntil); wasHeld != tc.wantHeld || (published == 1) != tc.wantHeld {
+				t.Errorf("%s: got held %t with %d updates of its status, want held %t", name, wasHeld, published, tc.wantHeld)
+			}
+		})
+	}
 }

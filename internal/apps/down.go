@@ -1,0 +1,127 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+)
+
+// Owners move data during "holdfast down" as they do during a stop, so both record where the workloads had data, and
+// the rules of stoppeddata.go apply to the next start. The difference is that a stop deletes the workloads. After
+// "holdfast down" they still exist, so that the node can start them without a write. The kubelet therefore holds
+// their pods until the application is confirmed, and the node deletes a workload only if an edit moves its data.
+
+// downTimeout is how long pods wait for the first check of their data. What ran must start again even if the
+// manifests or the API cannot be read.
+const downTimeout = time.Minute
+
+// PrepareDown reads the API before the node stops. The returned function records where the applications have data. It
+// must be called when Run has returned and the pods have stopped. PrepareDown is safe for concurrent use.
+func (c *Controller) PrepareDown(ctx context.Context) (record func(context.Context) error, _ error) {
+	s, err := c.cfg.Cluster.Snapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stop, err := c.cfg.Checks.Data.PrepareStop(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+
+	return func(ctx context.Context) error {
+		hasData := false
+		for _, a := range c.apps {
+			a.noteDown(ctx, stop)
+			hasData = hasData || len(a.DownWorkloads) > 0
+		}
+		if !hasData {
+			return nil
+		}
+		return c.save()
+	}, nil
+}
+
+// noteDown records the data of the workloads. A suspended application is left as it is, also at the next start.
+func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
+	if a.isSuspended() {
+		return
+	}
+	for _, key := range a.stoppableWorkloads() {
+		d, _ := rollout.Find(a.objects, key)
+		if data := stop.DataOf(ctx, d); len(data) > 0 {
+			a.StoppedData = sets.List(sets.New(a.StoppedData...).Insert(data...))
+			a.DownWorkloads = append(without(a.DownWorkloads, key), key)
+		}
+	}
+}
+
+// heldWorkloads has the workloads whose pods must not start, each with the time at which that ends, or zero.
+type heldWorkloads map[workload.Key]time.Time
+
+func heldWorkloadsOf(apps []*application) heldWorkloads {
+	held := heldWorkloads{}
+	for _, a := range apps {
+		for _, key := range a.DownWorkloads {
+			held[rollout.WorkloadKey(key)] = a.downDeadline
+		}
+	}
+	return held
+}
+
+// HoldsPods reports whether the pods of a workload must not start yet, because its data may have been moved while the
+// node was down. It waits until Run has read the records, and is safe for concurrent use.
+func (c *Controller) HoldsPods(ctx context.Context, key workload.Key) (bool, error) {
+	held, err := c.down.get(ctx)
+	deadline, isHeld := held[key]
+	return isHeld && (deadline.IsZero() || time.Now().Before(deadline)), err
+}
+
+// reviewDown ends the deadline once the data has been checked, and otherwise notes that the pods have started.
+func (a *application) reviewDown() {
+	switch {
+	case a.downDeadline.IsZero():
+	case !time.Now().Before(a.downDeadline):
+		a.DownWorkloads = nil
+	case a.search.hasResult:
+		a.downDeadline = time.Time{}
+	}
+}
+
+// guardedData returns a function that reports whether the kubelet would itself keep pods from starting without some
+// data, as it does for the directory of a claim or a disk that is not mounted. Its problem then names the true cause.
+// Only an application that was down has pods that could report this.
+func (c *Controller) guardedData(a *application) func(context.Context, poddata.Location) bool {
+	wasDown, objects := len(a.DownWorkloads) > 0, a.objects
+	return func(ctx context.Context, data poddata.Location) bool {
+		return wasDown && slices.ContainsFunc(rollout.MountsOf(objects...), func(m poddata.Mount) bool {
+			return m.Location == data && (m.Volume.HostPath == nil || c.cfg.CheckHostPath(ctx, m.Volume.HostPath.Path) != nil)
+		})
+	}
+}
+
+// deleteMovedWorkloads deletes the workloads that were down, and whose data a checked edit moves. Their old pods
+// would otherwise start on the old location before their controllers replace them. It is safe for concurrent use.
+func (c *Controller) deleteMovedWorkloads(ctx context.Context, e rollout.Edit, h datacheck.History) error {
+	for _, key := range h.Down {
+		before, _ := rollout.Find(e.Before, key)
+		after, _ := rollout.Find(e.After, key)
+		isLeft := func(data poddata.Location) bool {
+			return mounts([]manifest.Document{before}, data) && !mounts([]manifest.Document{after}, data)
+		}
+		if !slices.ContainsFunc(h.Stopped, isLeft) {
+			continue
+		}
+		if err := c.cfg.Applier.Delete(ctx, key); err != nil {
+			return fmt.Errorf("replace a workload whose data has moved: %w", err)
+		}
+	}
+	return nil
+}
