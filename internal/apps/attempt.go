@@ -59,8 +59,8 @@ func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	return r
 }
 
-// evaluate makes one attempt at the checks of a plan, under some circumstances. During a pull, movesNoData says
-// whether the active revision may run meanwhile. evaluate is safe for concurrent use.
+// evaluate makes one attempt at the checks of a plan. r is from [Controller.circumstances]. Before a pull, evaluate sets
+// movesNoData if the edit leaves all data where it is. It is safe for concurrent use.
 func (c *Controller) evaluate(ctx context.Context, p *plan, r preflight.Request, movesNoData *atomic.Bool) result {
 	if len(p.to.Documents) == 0 {
 		return failure(p.from.Documents[0], errors.New("that revision has no object that can return"))

@@ -20,29 +20,40 @@ const (
 	minFetchBackoff, maxFetchBackoff = 2 * time.Second, 5 * time.Minute
 )
 
-// A check evaluates a plan in the background, and repeats that until the plan passes. A nil check is due.
+// A check evaluates a plan in the background, and repeats that until the plan passes. Each evaluation is an attempt.
+// If an edit names an image that has yet to be pushed, each attempt fails at the pull, the application is held, and
+// the next attempt follows after a backoff. The first attempt after the push passes, and the Controller applies the plan.
+//
+// A nil check has not begun, and so is due.
 type check struct {
 	// plan and result are from the last attempt that has ended.
 	plan   plan
 	result result
-	// change and source are what a forward plan was made for.
+	passed bool
+	// change is the cause of the plan, and source the digest of the files at that time. If either changes, the check
+	// is dropped. The check of a rollback has neither.
 	change revision.Change
 	source string
+	// began is when the first attempt started. Problems are reported only after quietTime.
+	began time.Time
 
-	began  time.Time
-	passed bool
-	// isOutdated is set if a growing edit has been admitted since the last attempt began.
+	// isOutdated is set if another application has applied an edit with larger requests since the last attempt began.
+	// The capacity that the attempt has counted on may be gone, so a plan that stops a serving pod is checked again.
 	isOutdated bool
-	// movesNoData is set by the attempts; see [Controller.evaluate]. isDownloading is set once such an attempt has
-	// waited for a download, which may take hours.
-	movesNoData   atomic.Bool
+
+	// movesNoData is set by an attempt before it pulls, if the edit leaves all data where it is.
+	movesNoData atomic.Bool
+	// isDownloading is set while such an attempt waits for a download. After a boot or a start, the active revision
+	// normally waits for the check. A download may take hours, so the revision then starts meanwhile.
 	isDownloading bool
-	// lacksImage is set once the last attempt has waited for the download of one of its own images.
+	// lacksImage is set once the last attempt has waited for a download. The status then names that as the cause.
 	lacksImage bool
+
 	// cancel and running belong to the running attempt, and are nil between attempts.
 	cancel  context.CancelFunc
 	running chan attempt
-	// pullFailures counts the attempts that have failed at a pull, and failures the others.
+	// pullFailures counts the attempts that have failed at a pull, and failures the others. Each has its own backoff,
+	// which ends at retryAt.
 	failures, pullFailures int
 	retryAt                time.Time
 }
@@ -115,7 +126,9 @@ func (k *check) fail(at manifest.Document, err error) {
 
 func (k *check) conclude() {
 	k.passed = len(k.result.problems) == 0
-	// The data may be another by the time a problem ends, unless the owner only has to delete an object.
+	// With --without-data, the owner gives up the data that exists now. If another problem holds the edit for days, the
+	// application writes more meanwhile, so the owner must repeat the command. The consent lasts if the owner only has
+	// to delete an object with an immutable field, which is the next step of the same job.
 	if len(k.result.problems) > 0 && len(k.immutable()) == 0 {
 		k.plan.withoutData = false
 	}

@@ -8,7 +8,7 @@
 //	pinning, rollout                     resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
 //	helmerror, secretfiles               keep secrets out of Helm's errors, and warn of files that expose them
-//	writers                              lets only one workload write some data
+//	writers                              lets only one pod at a time write a database's files
 //	manifestdiff                         previews a change
 //
 // Only the state machine chooses a revision; the applier and Helm converge on it. The outcome of a change
@@ -20,11 +20,12 @@
 //
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
-//	regroup.go      records follow their documents; adopt.go: records for what an earlier release has applied
+//	down.go         the same rule for "holdfast down"; places.go: the capacity that a stopped application keeps
+//	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: records after an upgrade
 //	plan.go         a change and its progress; check.go repeats attempt.go, which calls package preflight
 //	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
 //	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
-//	first.go        the checks of a first revision; downloads.go: which application waits for which image
+//	first.go        the checks of a first revision; downloads.go, imagetracker.go: who waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the workloads, for package writers
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request

@@ -13,8 +13,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
-// A plan is a step from the active revision to another. Each attempt at its checks works on a copy, which shares
-// nothing mutable with the record, and returns that with a new [result].
+// A plan is a step from the active revision to another. Suppose that the owner edits the image of db from postgres:16
+// to postgres:17. The plan then has revision 4 as from, and the edited files as to. Its [check] renders the charts,
+// pulls the image, and adds the image's digest to to. If all checks pass, to becomes revision 5.
+//
+// Each attempt at the checks runs in a goroutine. It works on a copy of the plan, which shares nothing mutable with the
+// record, and returns that copy with a new [result].
 type plan struct {
 	planRequest
 	planProgress
@@ -25,33 +29,46 @@ type planRequest struct {
 	application string
 	// from is the active revision, or zero before the first.
 	from revision.Revision
-	// exact is set if the next revision has run before, and is to run the same images.
+
+	// exact is set for a rollback, a restart or a retry. These run the very images that the revision had, so no tag is
+	// resolved again, even if its pull policy is Always.
 	exact bool
-	// refresh are the tags to resolve again, whatever their pull policy. With dryRun, they are not pulled.
+	// refresh are the tags to resolve again whatever their pull policy, as for "holdfast update".
 	refresh []string
-	dryRun  bool
-	// rejected has the digests of each tag that the plan must not move to.
+	// dryRun is set if the registry is only queried for the digests of those tags, and nothing is pulled.
+	dryRun bool
+	// rejected is [revision.Record.RejectedImages], or nil if the owner wants to try those images again. If a tag
+	// resolves to such a digest, the plan keeps the digest of the active revision.
 	rejected map[string][]string
-	// fallbackPins replace a rejected digest if the active revision has no pin for its tag yet.
+	// fallbackPins are the digests of the last good revision. They are kept instead if the active revision has none yet.
 	fallbackPins revision.Pins
-	// undoes is set if the owner has undone the edit that is on trial.
+
+	// undoes is set if the files equal the last good revision again, while a later revision is on trial or has failed.
 	undoes bool
-	// wasGood is set if a good revision had the same files, and inherited if they were pending at an upgrade.
-	wasGood, inherited bool
+	// wasGood is set if any good revision in the history had the same files; see [datacheck.History.Restores].
+	wasGood bool
+	// inherited is set if the edit was already waiting when the node was upgraded; see inherited.go.
+	inherited bool
 }
 
 // A planProgress is what one attempt passes on to the next.
 type planProgress struct {
-	// to is the next revision. The attempts add its pins and the data that it leaves behind.
-	to   revision.Revision
+	// to is the next revision. The attempts add the digests of its images, and the data that it leaves behind.
+	to revision.Revision
+	// edit has the objects before and after the step, including those that charts render.
 	edit rollout.Edit
-	// rendered and pulled spare the next attempt the costly steps.
+	// rendered is set once edit is complete, and pulled once the images are on the node. An edit that stays held is
+	// checked every few seconds, and these steps are too costly to repeat.
 	rendered, pulled bool
-	// skipped are the rejected digests that tags have resolved to.
+	// skipped are the digests that tags have resolved to, but that were rejected. "holdfast update" lists them.
 	skipped revision.Pins
-	// These are the fields of the same names in [datacheck.History] and [datacheck.Result].
-	awaited              []poddata.Location
-	withoutData, vacated bool
+
+	// awaited is [datacheck.History.Awaited]: the volumes that an earlier attempt has found empty.
+	awaited []poddata.Location
+	// withoutData is set if the owner has run "holdfast start --without-data" for these files.
+	withoutData bool
+	// vacated is [datacheck.Result.Vacated]: a directory of the active revision is gone, so that must not start either.
+	vacated bool
 }
 
 // newPlan returns the unchecked plan from the active revision to another.

@@ -3,10 +3,29 @@
 //	Where the same image had data at a path, an edit is held if that path would get an empty volume, or if it
 //	is a declared VOLUME that would get none.
 //
-// Files that then appear in that volume release the edit only once the old pod has stopped, and if they lack none of
-// its writes. The same holds for a return to a volume whose data has been moved. Any other switch or removal of a data
-// mount is applied, and leaves data behind. The rule uses only what the owner has declared and what the node can see:
-// a database cannot be recognized.
+// Any other switch or removal of a data mount is applied, with a warning that it leaves data behind. The rule uses only
+// what the owner has declared and what the node can see: a database cannot be recognized.
+//
+// # Example
+//
+// PostgreSQL has its files in the claim db. The owner edits the Deployment to mount the directory /srv/db instead. The
+// columns on the right are the fields of [History] after each step, which the application's record stores.
+//
+//	step                              result of the check      Awaited   Stopped   LeftBehind
+//	1. the owner edits the file       held: /srv/db is empty   /srv/db
+//	2. cp, while PostgreSQL runs      held: it still writes    /srv/db
+//	3. holdfast stop db                                        /srv/db   claim db
+//	4. cp again; holdfast start db    applied                  claim db            claim db, moved
+//	5. the owner undoes the edit      held: db is outdated     claim db            claim db, moved
+//
+// In step 2, /srv/db has files, and would pass the rule. Awaited remembers that it was empty, so its files are a copy
+// in progress. They release the edit only in step 4, when the old pod is gone and no file in the claim is newer than
+// its copy. From then on the claim is the outdated volume, so it is awaited in turn, and step 5 needs a copy back.
+//
+// Had the owner used mv in step 4 and mistyped the path, Stopped would show that the claim had files at the stop. The
+// old revision would then not start on the emptied claim.
+//
+// # Files
 //
 //	moves.go        which containers no longer have which data; pure
 //	volumes.go      what is in a claim or a directory
@@ -41,27 +60,37 @@ type Checker struct {
 	dirReads fscall.Tracker
 }
 
-// History is what is known of the application of an edit. All fields are optional.
+// History is what the record of an application says about its data; see the package's example. All fields are optional.
 type History struct {
-	// Application is the name that remedies use.
+	// Application is the name that the commands in remedies use.
 	Application string
-	// Restores is set if the edit's new version has been good before.
-	Restores bool
-	// HasFailed is set if the applied version has failed. NeverWorked is set if, besides, no revision has been good.
-	HasFailed, NeverWorked bool
-	// Digest returns the digest that an image of the new version is pinned to, or "".
-	Digest func(rollout.Image) string
-	// LeftBehind is what earlier edits have left behind.
-	LeftBehind []LeftBehind
-	// Awaited are the volumes that were empty at an earlier check of the pending edit, or that a rollback or a move
-	// has left. Their files are an unfinished copy.
+
+	// Awaited are the volumes whose files do not count as the program's data until a copy has been finished. Such a
+	// volume was empty when the edit was first checked, or the program has since left it in a move or a rollback.
 	Awaited []poddata.Location
-	// Stopped is where the application had data when it was stopped.
+	// Stopped are the volumes that had files when the application was stopped. If one is empty now and its replacement
+	// has files, the owner has moved them.
 	Stopped []poddata.Location
-	// Down are the workloads that exist, but have not run since "holdfast down".
+	// Down are the workloads that have not run since "holdfast down". They exist, but write nothing.
 	Down []manifest.Key
-	// WithoutData is set if the owner accepts the losses, which then cause neither a hold nor a warning.
+	// LeftBehind are the volumes that recent edits have taken from a workload.
+	LeftBehind []LeftBehind
+
+	// Restores is set if the edit returns to a version that has been good, as "git revert" does. The program has worked
+	// on those volumes, so an empty one holds the edit only if its data has been moved.
+	Restores bool
+	// HasFailed is set if the applied revision has failed its trial. The edit may be correcting a wrong path, so a
+	// workload that is down has nothing to lose in an empty volume.
+	HasFailed bool
+	// NeverWorked is set if, besides, no revision has ever been good. A workload that is down then has nothing to lose
+	// even in a volume with files.
+	NeverWorked bool
+	// WithoutData is set by "holdfast start --without-data". A loss then causes neither a hold nor a warning.
 	WithoutData bool
+
+	// Digest returns the digest that an image of the new version is pinned to, or "". The VOLUME directories of that
+	// image count, and not those of whatever its tag names now.
+	Digest func(rollout.Image) string
 }
 
 // NamesOf returns the names under which the node may have the image that a container will run. A tag may name
@@ -86,7 +115,8 @@ type Result struct {
 	LeftBehind []LeftBehind
 	// Awaited is [History.Awaited] for the next check.
 	Awaited []poddata.Location
-	// Vacated is set if data has been moved away from where Before mounts it, so that Before must not start either.
+	// Vacated is set if a directory that the applied revision mounts no longer exists. The owner has moved it for the
+	// edit, so the applied revision must not start either, even while the edit is held.
 	Vacated bool
 }
 

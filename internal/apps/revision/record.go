@@ -12,6 +12,26 @@
 //
 // Checking and Held describe a change that has not been applied, and leave the applied revision in its
 // state. Paused and Stopped suspend the machine.
+//
+// # Example
+//
+// The web server shop runs the image shop:1. Its owner edits the file to shop:2, which crashes, and then to shop:3.
+//
+//	event                        step      Phase        Active  Fallback  Rollback  the owner sees
+//	shop:1 runs                            Good         1                           Good
+//	the file names shop:2        Check     Good         1                           Checking
+//	the pull fails               Check     Good         1                           Held
+//	the pull succeeds            Apply     OnTrial      2       1                   OnTrial
+//	the new pod keeps crashing   Fail      Failed       2       1                   RollingBack
+//	revision 1 passes its check  RollBack  RollingBack  1                 of 2      RollingBack
+//	revision 1 is in the API     Finish    Good         1                 of 2      RolledBack
+//	the file names shop:3        Forget    Good         1                           Checking
+//	the checks pass              Apply     OnTrial      3       1                   OnTrial
+//	it is ready for a minute     Accept    Good         3                           Good
+//
+// While Rollback is set, the file still names shop:2. Rollback has the digest of that file, so the difference from
+// revision 1 does not count as a new edit. If shop:2 had started on a volume, it might have changed the data. The
+// machine would then stay at Failed, and the owner would see that; see [Record.Obstacle].
 package revision
 
 import (
@@ -51,62 +71,84 @@ const (
 	Replaced State = "Replaced"
 )
 
-// A Record is all that the node remembers of an application.
+// A Record is all that the node remembers of an application. The package's example shows the fields of the first
+// group. The example of package datacheck, a database that moves from a claim to a directory, shows those for data.
 type Record struct {
 	// Phase is the state of Active: Good, OnTrial, Failed or RollingBack.
 	Phase State `json:"phase"`
-	// Mode is Paused, Stopped or empty.
-	Mode State `json:"mode,omitempty"`
-	// StoppedWorkloads were stopped one by one. Mode is not empty while there are any.
-	StoppedWorkloads []manifest.Key `json:"stoppedWorkloads,omitempty"`
-	// PausedByOwner is set from "holdfast pause" until the whole application is resumed or started.
-	PausedByOwner bool `json:"pausedByOwner,omitempty"`
-	// StoppedData is where the workloads of Active had data when they were stopped, until they start again.
-	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
-	// DownWorkloads had data at "holdfast down", and have not run since.
-	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
-	// KeptPlaces are those of the pods that a stop has ended while an edit was held. Other pods cannot take them.
-	KeptPlaces workload.Places `json:"keptPlaces,omitempty"`
-	// AwaitedVolumes are the empty volumes for which an edit has been held, and those that a rollback or a
-	// finished move has left; see [datacheck.History.Awaited].
-	AwaitedVolumes []poddata.Location `json:"awaitedStores,omitempty"`
-	// Active is the applied revision. It is nil before the first.
+	// Active is the revision that the node keeps in the API. It is nil until the first has been applied.
 	Active *Revision `json:"active"`
-	// Trial is set while Phase is OnTrial or Failed. Fallback is then the last good revision, if there is one.
+	// Trial watches the pods of Active, and Fallback is the last good revision, to which a rollback would return. Both
+	// are set only while Phase is OnTrial or Failed, and a first revision has no Fallback.
 	Trial    *rollout.Trial `json:"trial,omitempty"`
 	Fallback *Revision      `json:"fallback,omitempty"`
-	// Rollback is set from a rollback until the source changes.
+	// Rollback is set while the files still have the version that was rolled back, so that it is not applied again.
 	Rollback *Rollback `json:"rollback,omitempty"`
-	// ReturnedAt is when the last rollback was completed.
+	// History has the latest revisions with their outcomes, the oldest first. Their documents are not parsed.
+	History []*Revision `json:"history"`
+	// ReturnedAt is when the last rollback was completed. A container that started before then ran the failed
+	// revision, so its crashes say nothing about Active.
 	ReturnedAt time.Time `json:"returnedAt,omitzero"`
-	// RejectedImages has, for each tag, the digests that were rolled back since its last good update.
+	// Listening are the workloads that accepted connections when they were last found good. Their next version must
+	// accept connections too, even if they are down at the time of the edit.
+	Listening []health.Object `json:"listening,omitempty"`
+	// Reconfigurations are the workloads whose ConfigMaps or Secrets an edit has changed, and that still have a pod
+	// with the old values.
+	Reconfigurations []rollout.Reconfiguration `json:"reconfigurations,omitempty"`
+
+	// The fields below say what the owner's commands have done.
+
+	// Mode is Stopped after "holdfast stop shop", and Paused after "holdfast pause shop" or the stop of a single
+	// workload. Otherwise it is empty.
+	Mode State `json:"mode,omitempty"`
+	// StoppedWorkloads were stopped one by one, as by "holdfast stop shop/redis". Mode is not empty while there are any.
+	StoppedWorkloads []manifest.Key `json:"stoppedWorkloads,omitempty"`
+	// PausedByOwner is set by "holdfast pause". The start of the last stopped workload then leaves the application paused.
+	PausedByOwner bool `json:"pausedByOwner,omitempty"`
+	// Repair is set from a pause until the node has undone all that kubectl changed during it.
+	Repair *Repair `json:"repair,omitempty"`
+	// KeptPlaces are the CPU and memory that the application's pods had, if it was stopped while an edit was held. The
+	// owner is then probably copying data. The scheduler counts them as used, so that the pods fit again afterwards.
+	KeptPlaces workload.Places `json:"keptPlaces,omitempty"`
+
+	// The fields below protect data.
+
+	// StoppedData are the claims and directories that had files when the application was stopped, or the node was taken
+	// down. If the owner moves one away, the application does not start on the old path. The next start clears the list.
+	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// DownWorkloads are the workloads that had such files at "holdfast down". They still exist in the API, unlike
+	// after a stop, so the kubelet holds their pods until StoppedData has been checked.
+	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
+	// AwaitedVolumes are volumes that need a fresh copy of the data before an edit may switch to them, although they
+	// may have files. [Record.Awaited] adds the volume that the latest move has left.
+	AwaitedVolumes []poddata.Location `json:"awaitedStores,omitempty"`
+
+	// The fields below concern images.
+
+	// RejectedImages has, for each tag, the digests that were rolled back since its last good update. If shop:latest
+	// still names such a digest, an edit or a nightly update keeps the image that runs.
 	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
+	// Imported are the tags for which an image has been loaded from an archive, and has not become a revision yet.
+	Imported []string `json:"imported,omitempty"`
+	// Restarts has the time of the last "kubectl rollout restart" that the node has seen of each workload, by the keys
+	// of [Pins]. Another time in the pod template is a new restart, which resolves the tags again.
+	Restarts map[string]string `json:"restarts,omitempty"`
 	// UpdateFailure is set from a "holdfast update" that has failed until one succeeds.
 	UpdateFailure *UpdateFailure `json:"updateFailure,omitempty"`
-	// Listening are the workloads that accepted connections at the end of their last good trial.
-	Listening []health.Object `json:"listening,omitempty"`
-	// Repair is set from a pause until nothing is left of what kubectl has changed during it.
-	Repair *Repair `json:"repair,omitempty"`
-	// RemovedAt is when the application's files were removed, or zero if it has files.
-	RemovedAt time.Time `json:"removedAt,omitzero"`
-	// History has the latest revisions, the oldest first. Their documents are not parsed.
-	History []*Revision `json:"history"`
 
+	// The fields below follow the application's files.
+
+	// Received has the objects whose documents the owner has moved here from another application, each with the newest
+	// revision at that time. Revisions up to that number do not have the object, but a rollback must not delete it.
+	Received map[string]int `json:"received,omitempty"`
+	// Merges are the applications whose files have all moved into this one, the oldest first.
+	Merges []Merge `json:"merges,omitempty"`
+	// Rename is set if the node has guessed that the present files are those of a renamed application.
+	Rename *Rename `json:"rename,omitempty"`
+	// RemovedAt is when the files were removed, or zero if there are files. The record outlives them for some minutes.
+	RemovedAt time.Time `json:"removedAt,omitzero"`
 	// Incomplete is set if a document could not be decrypted; see [Store.Load].
 	Incomplete bool `json:"-"`
-	// Received has, for each object that has moved here from another application, the newest revision at that
-	// time. A rollback that far does not remove the object.
-	Received map[string]int `json:"received,omitempty"`
-	// Merges are the applications that have become part of this one, the oldest first.
-	Merges []Merge `json:"merges,omitempty"`
-	// Rename is the latest guess of that kind, or nil.
-	Rename *Rename `json:"rename,omitempty"`
-	// Imported are the tags that a local archive has moved since they were resolved.
-	Imported []string `json:"imported,omitempty"`
-	// Restarts has the last "kubectl rollout restart" of each workload, by the keys of [Pins].
-	Restarts map[string]string `json:"restarts,omitempty"`
-	// Reconfigurations are the changes of the application's ConfigMaps and Secrets that have not run yet.
-	Reconfigurations []rollout.Reconfiguration `json:"reconfigurations,omitempty"`
 }
 
 // An UpdateFailure is an update of images that has left the application unchanged.
@@ -187,8 +229,8 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 	r.enter(OnTrial)
 }
 
-// Awaited returns AwaitedVolumes, and the volumes from which the active revision has moved data. A revision that has
-// failed may be undone without another move.
+// Awaited returns [datacheck.History.Awaited]: AwaitedVolumes, and the volumes from which the active revision has moved
+// data. If that revision has failed, the old volume is still the one that worked, so the owner may return to it.
 func (r *Record) Awaited() []poddata.Location {
 	awaited := slices.Clip(r.AwaitedVolumes)
 	if r.Active == nil || r.Phase == Failed {

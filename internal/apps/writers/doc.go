@@ -25,6 +25,24 @@
 // pod that a newer pod waits for, and an outdated pod never starts before a current pod. A workload that waits for
 // another workload has no reservation, so the waits for reservations form no cycle.
 //
+// # Example
+//
+// The Deployment db runs PostgreSQL on the claim data. The last column is the state file after each step.
+//
+//	step                                       the pod at the gate                        reservations
+//	1. the first pod of db arrives             starts: no other pod has the claim         db
+//	2. a rolling update creates a second pod   waits; the node deletes the first pod      db
+//	3. the first pod has stopped               starts                                     db
+//	4. the owner copies the file to db-test    db-test waits: db runs the same program    db
+//	5. holdfast stop db                        db-test waits: db has a reservation        db
+//	6. the owner removes the file of db        db-test starts                             db-test
+//
+// In step 2 the one-writer rule overrides the update strategy, and the predecessor rule then waits for the pod's end.
+// In step 4 the owner has forgotten to rename the claim. Without the reservation, db-test would take the data in
+// step 5, and db could not start again.
+//
+// # Files
+//
 //	arbiter.go        the Arbiter: it observes, decides, and applies the decision
 //	observe.go        reads the facts from the API and from the active revisions
 //	facts.go          the input of the decision; podset.go: the pods that a workload asks for
