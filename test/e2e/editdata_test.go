@@ -87,7 +87,8 @@ func TestMoveOfADirectory(t *testing.T) {
 	// The owner gives the data up: first with an edit, and then without one.
 	write(dir + "/fresh")
 	n.awaitState("db", "Held", "empty hostPath")
-	_, command, _ := strings.Cut(n.awaitProblem(health.ManifestNotApplied, "db").Hint, "run: ")
+	const command = "holdfast start db --without-data"
+	n.wantOutput(n.awaitProblem(health.ManifestNotApplied, "db").Hint, `"`+command+`"`)
 	n.mustShell(command)
 	n.waitForApp("db", dir+"/fresh")
 	n.wantNothingLeftBehind("db")
@@ -99,6 +100,60 @@ func TestMoveOfADirectory(t *testing.T) {
 	n.awaitState("db", "Held", "since the stop")
 	n.mustShell(command)
 	n.waitForApp("db")
+}
+
+// TestMoveWhileDown moves a directory while the node is down. No pod may start on the former path, which would create it.
+func TestMoveWhileDown(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t)
+	write := func(path string) {
+		n.write("db.yaml", atOnce(demoWorkload("StatefulSet", "db", "", demoImage, "serve", mountsData, hostData(dir+path))))
+	}
+	testkit.WriteFile(t, dir+"/first/note", "precious")
+	write("/first")
+	n.running("db-0")
+
+	n.holdfast("down")
+	testkit.Must(t, os.Rename(dir+"/first", dir+"/second"))
+	write("/second")
+	n.up()
+	n.awaitOutput("kubectl exec db-0 -- /demo cat /data/note", "precious")
+
+	// This time, the owner edits the file only afterwards.
+	n.holdfast("down")
+	testkit.Must(t, os.Rename(dir+"/second", dir+"/third"))
+	n.up()
+	n.awaitState("db", "Held", "hostPath "+dir+"/second no longer exists")
+	write("/third")
+	n.awaitOutput("kubectl exec db-0 -- /demo cat /data/note", "precious")
+
+	if got := glob(t, dir+"/*"); len(got) != 1 {
+		t.Errorf("got the directories %q, want only the last", got)
+	}
+}
+
+// TestChartGrowsItsClaims follows the remedy for a larger claim template.
+func TestChartGrowsItsClaims(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	write := func(size string) {
+		set := demoWorkload("StatefulSet", "db", strings.Replace(claimedData, "1Mi", size, 1), demoImage, "serve", mountsData, "")
+		n.write("db.yaml", atOnce(n.inlineChart("db", set)))
+	}
+	write("1Mi")
+	n.running("db-0")
+	n.awaitState("db", "Good", "")
+	before := n.pod("db-0").UID
+
+	write("2Mi")
+	n.awaitState("db", "Held", "claim template")
+	n.repair(health.ManifestNotApplied, "db")
+	n.awaitOutput("kubectl get statefulset db -o yaml", "storage: 2Mi")
+	n.awaitOutput("kubectl get pvc data-db-0 -o jsonpath={.status.capacity.storage}", "2Mi")
+	if n.pod("db-0").UID != before {
+		t.Error("the remedy has replaced the pod")
+	}
 }
 
 // TestMoveOnAFullNode renames a StatefulSet while another pod waits for its memory, and restarts the node midway.
