@@ -127,7 +127,7 @@ func (a *simApp) newPod(hash string) *simPod {
 	set, name := a.name+"-"+hash, fmt.Sprint(a.name, "-", a.podCount)
 
 	p := &simPod{container: v1.ContainerStatus{Name: "main"}}
-	p.replicaSet = metav1.ObjectMeta{UID: types.UID(set), Annotations: a.deployment.Annotations, OwnerReferences: ownedBy("Deployment", a.name)}
+	p.replicaSet = metav1.ObjectMeta{Namespace: "default", UID: types.UID(set), Annotations: a.deployment.Annotations, OwnerReferences: ownedBy("Deployment", a.name)}
 	p.ObjectMeta = metav1.ObjectMeta{
 		Namespace: "default", Name: name, UID: types.UID(name), CreationTimestamp: metav1.Now(), OwnerReferences: ownedBy("ReplicaSet", set),
 		Labels:      map[string]string{appsv1.DefaultDeploymentUniqueLabelKey: hash},
