@@ -440,3 +440,24 @@ func TestAdoption(t *testing.T) {
 		})
 	}
 }
+
+// The gate precedes the mounts, so a pod passes it even if no claim can have the name that it asks for.
+func TestPodOfAnotherNamespaceIsNoCopy(t *testing.T) {
+	for _, claimName := range []string{"../claim default/data", "../hostPath /srv/db"} {
+		t.Run(claimName, func(t *testing.T) {
+			n := newNode(t)
+			n.create(volumeOf("data"))
+			n.write(database("db"))
+			next := n.pod("db-0")
+
+			pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "user", Name: "copy", UID: "copy"}, Spec: *next.Pod.Spec.DeepCopy()}
+			pod.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = claimName
+			n.put(pod)
+			imitation := succession.WriterOf(pod)
+			imitation.Started = true
+			n.pods = append(n.pods, &imitation)
+
+			n.want(next, starts)
+		})
+	}
+}

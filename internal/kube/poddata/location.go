@@ -31,8 +31,18 @@ func nfsExport(source *corev1.NFSVolumeSource) Location {
 	return Location(nfsPrefix + source.Server + ":" + path.Clean(source.Path))
 }
 
-// Join returns the location of a relative path inside l.
-func (l Location) Join(subPath string) Location { return Location(path.Join(string(l), subPath)) }
+// Join returns the location of a relative path inside l. The API accepts any text as the name of a claim, an NFS
+// server or a CSI attribute, so an element ".." of l is escaped. It would otherwise remove the kind and the namespace,
+// and let a pod pose as a writer of any data.
+func (l Location) Join(subPath string) Location {
+	elements := strings.Split(string(l), "/")
+	for i, element := range elements {
+		if element == ".." {
+			elements[i] = "%2E%2E"
+		}
+	}
+	return Location(path.Join(append(elements, subPath)...))
+}
 
 // Claim returns the claim that contains l, and the relative path inside it, which is "" for the whole claim.
 func (l Location) Claim() (claim types.NamespacedName, subPath string, ok bool) {
