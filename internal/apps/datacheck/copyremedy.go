@@ -41,11 +41,12 @@ func WithoutDataRemedy(application string) string {
 
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
-// Nor has it any that would copy what another application writes, or replace the files of another workload.
+// Nor has it any that would copy what another application writes, or replace the files of another workload,
+// or follow a container's symlink.
 func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
 	stop, start := shellword.Command("holdfast stop", e.Application), shellword.Command("holdfast start", e.Application)
 	commands, isKnown := []shellword.Line{stop}, true
-	writers, users := sets.New[string](), sets.New[string]()
+	writers, users, links := sets.New[string](), sets.New[string](), sets.New[string]()
 	var note string
 	copies, others := s.earlierCopies(ctx, e, snapshot, switched)
 	losses = slices.Concat(losses, copies)
@@ -59,13 +60,16 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 			note = " (that sets the files in the new volume aside; to keep them, finish your own copy between the stop and the start)"
 		}
 
+		found, err := s.containerLinks(ctx, e, l)
+		links.Insert(found...)
+
 		next := s.copyCommands(ctx, l.source(), l.target())
-		isKnown = isKnown && len(next) > 0 && l.isCertain(losses)
+		isKnown = isKnown && err == nil && len(next) > 0 && l.isCertain(losses)
 		commands = append(commands, filter(next, func(command shellword.Line) bool { return !slices.Contains(commands, command) })...)
 	}
 
 	list := func(names sets.Set[string]) string { return shellword.Prose(strings.Join(sets.List(names), " and ")) }
-	if isKnown && len(writers)+len(users) == 0 {
+	if isKnown && len(writers)+len(users)+len(links) == 0 {
 		var quoted []string
 		for _, command := range commands {
 			quoted = append(quoted, command.Quoted())
@@ -80,6 +84,9 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 	remedy := fmt.Sprintf("; or copy all of the data between %q and %q", stop, start)
 	if len(writers) > 0 {
 		remedy += fmt.Sprintf(", and stop %s for that time too, because the data is shared", list(writers))
+	}
+	if len(links) > 0 {
+		remedy += fmt.Sprintf(", but do not follow %s, because a container may have created that symlink", list(links))
 	}
 	if len(users) > 0 {
 		remedy += fmt.Sprintf(" (the files in the new volume are used by %s: add to them, and do not replace them)", list(users))
