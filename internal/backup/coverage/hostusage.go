@@ -39,8 +39,14 @@ type IgnoredVolume struct {
 // A template counts only if its namespace admits its pods. Of a pod that would not be admitted now, the volumes
 // count, because they were admitted once and cannot be changed. Its annotations can be changed, and do not count.
 func (u *HostUsage) Add(policy *podsecurity.Policy, object health.Object, template *corev1.PodTemplateSpec) (paths []string) {
-	volumes, writable := hostvolume.Of(template.Annotations, template.Spec), hostvolume.Writable(template.Spec)
-	if len(volumes) > 0 && !policy.Admits(object.Namespace, template) {
+	volumes := hostvolume.List(template.Annotations, template.Spec)
+	if len(volumes) == 0 {
+		return nil
+	}
+
+	if policy.Admits(object.Namespace, template) {
+		volumes = hostvolume.Of(template.Annotations, template.Spec)
+	} else {
 		for _, v := range volumes {
 			if v.Mode != "" {
 				u.Ignored = append(u.Ignored, IgnoredVolume{Volume: v, Object: object})
@@ -49,11 +55,11 @@ func (u *HostUsage) Add(policy *podsecurity.Policy, object health.Object, templa
 		if object.Kind != "Pod" {
 			return nil
 		}
-		volumes = hostvolume.Of(nil, template.Spec)
+		volumes = hostvolume.List(nil, template.Spec)
 	}
 
 	u.Volumes = append(u.Volumes, volumes...)
-	u.Writable = append(u.Writable, writable...)
+	u.Writable = append(u.Writable, hostvolume.Writable(template.Spec)...)
 	for _, v := range volumes {
 		paths = append(paths, v.Path)
 	}

@@ -4,7 +4,12 @@ import (
 	"slices"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestWarningsOfAnnotations(t *testing.T) {
@@ -34,5 +39,23 @@ func TestWarningsOfAnnotations(t *testing.T) {
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: got warnings for %q, want %q", name, got, test.want)
 		}
+	}
+}
+
+// The excluded paths of a template can grow with the square of its size.
+func TestExclusionsOfARejectedTemplateAreNotExpanded(t *testing.T) {
+	var template corev1.PodTemplateSpec
+	template.Annotations = map[string]string{wellknown.BackupVolumePrefix + "outer": "live", wellknown.BackupVolumePrefix + "inner": "exclude"}
+	for name, path := range map[string]string{"outer": "/srv/a", "inner": "/srv/a/b"} {
+		source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path}}
+		template.Spec.Volumes = append(template.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+	}
+	policy, err := podsecurity.New("baseline", nil)
+	testkit.Must(t, err)
+
+	var usage HostUsage
+	usage.Add(policy, health.Object{Kind: "Deployment", Namespace: "web", Name: "d"}, &template)
+	if len(usage.Ignored) != 2 || usage.Ignored[0].Excluded+usage.Ignored[1].Excluded != "" {
+		t.Errorf("got the ignored volumes %+v, want two without excluded paths", usage.Ignored)
 	}
 }

@@ -35,7 +35,7 @@ func (s *summary) addTemplate(value []byte) {
 	if pods == nil {
 		return
 	}
-	if len(hostvolume.Of(pods.Annotations, pods.Spec)) > 0 || len(workload.PersistentClaims(&pods.Spec)) > 1 {
+	if len(hostvolume.List(pods.Annotations, pods.Spec)) > 0 || len(workload.PersistentClaims(&pods.Spec)) > 1 {
 		s.templates = append(s.templates, template{health.Object{Kind: kind.Kind, Namespace: meta.GetNamespace(), Name: meta.GetName()}, pods})
 	}
 }

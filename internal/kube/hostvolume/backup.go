@@ -9,19 +9,26 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
-// Of returns the volumes of a pod or a template that concern backups: those that it can write to, and those for
-// which it has an annotation.
-func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
+// List returns the volumes of a pod or a template that concern backups: those that it can write to, and those for
+// which it has an annotation. It leaves [Volume.Excluded] empty.
+func List(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
+	writable := mountedWritable(spec)
 	for _, v := range spec.Volumes {
 		if v.HostPath == nil || (!isPersistent(v.HostPath) && !IsData(v.HostPath)) {
 			continue
 		}
 		mode := annotations[wellknown.BackupVolumePrefix+v.Name]
-		if mode != "" || isMountedWritable(spec, v.Name) {
+		if mode != "" || writable[v.Name] {
 			volumes = append(volumes, Volume{Path: path.Clean(v.HostPath.Path), Name: v.Name, Mode: mode})
 		}
 	}
+	return volumes
+}
 
+// Of is [List] with the excluded paths of each volume. Their number can grow with the square of the number of
+// volumes, so the pod's author must be trusted with the host.
+func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
+	volumes := List(annotations, spec)
 	for i, outer := range volumes {
 		var excluded []string
 		for _, inner := range volumes {
@@ -36,7 +43,7 @@ func Of(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
 
 // Writable returns the paths of those volumes of a pod or a template in which it can store data.
 func Writable(spec corev1.PodSpec) (paths []string) {
-	for _, v := range Of(nil, spec) {
+	for _, v := range List(nil, spec) {
 		paths = append(paths, v.Path)
 	}
 	return paths

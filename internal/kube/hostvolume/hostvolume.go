@@ -40,13 +40,15 @@ func isPersistent(source *corev1.HostPathVolumeSource) bool {
 	return true
 }
 
-func isMountedWritable(spec corev1.PodSpec, volume string) bool {
+// mountedWritable returns the names of the volumes that a container can write.
+func mountedWritable(spec corev1.PodSpec) map[string]bool {
+	names := map[string]bool{}
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for _, mount := range c.VolumeMounts {
-			if mount.Name == volume && !mount.ReadOnly {
-				return true
+			if !mount.ReadOnly {
+				names[mount.Name] = true
 			}
 		}
 	}
-	return false
+	return names
 }
