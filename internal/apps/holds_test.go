@@ -265,7 +265,7 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 		return []hostport.Conflict{{Request: requests[0], Process: "httpd"}}, nil
 	}}
 	n.checks = preflight.New(preflight.Config{
-		Instance:  &instance.Instance{Root: n.dir, Defaults: instance.UpstreamDefaults},
+		Instance:  &instance.Instance{Root: n.dir, Defaults: instance.DefaultsOf090},
 		Cluster:   cluster,
 		DryRun:    n.dryRun,
 		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },

@@ -46,13 +46,13 @@ func statePath(in *instance.Instance) string { return in.Path("state", "network.
 func loadState(in *instance.Instance) (*state, error) {
 	s, err := statefile.Load[state](statePath(in), stateVersion)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && in.HasStrictDefaults():
+	case errors.Is(err, fs.ErrNotExist) && in.Defaults >= instance.DefaultsOf030:
 		return &state{}, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	case errors.Is(err, statefile.ErrDamaged):
 		remedy := "remove it; the next start recreates it"
-		if !in.HasStrictDefaults() {
+		if in.Defaults < instance.DefaultsOf030 {
 			// Without the file, this node counts as just upgraded, and ignores the policies that exist.
 			remedy = "if the node enforced NetworkPolicies, set network.enforcePolicies to true; then " + remedy
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 func TestRemedyForDamagedStateRetainsEnforcement(t *testing.T) {
-	for defaults, wantSetting := range map[int]bool{0: true, instance.StrictDefaults: false} {
+	for defaults, wantSetting := range map[int]bool{0: true, instance.DefaultsOf030: false} {
 		in := &instance.Instance{Root: t.TempDir(), Defaults: defaults}
 		if err := os.Mkdir(in.Path("state"), 0o700); err != nil {
 			t.Fatal(err)
@@ -51,7 +51,7 @@ func TestStateAcrossStarts(t *testing.T) {
 		defaults int
 		starts   []start
 	}{
-		"new":                      {instance.StrictDefaults, []start{{objects: both}}},
+		"new":                      {instance.DefaultsOf030, []start{{objects: both}}},
 		"upgraded without objects": {0, []start{{}, {objects: both}}},
 		"upgraded, then turned on": {0, []start{
 			{both, nil, state{IgnorePolicies: true, Unpinned: unpinned}},

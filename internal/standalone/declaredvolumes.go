@@ -35,7 +35,7 @@ func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod
 // hiddenData returns a pod's VolumeHidden problem, or nil.
 func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
 	// Only a container that an earlier release has started can hide a volume.
-	if s.env.in.Defaults >= instance.ApplicationDefaults || pod.Spec.NodeName == "" {
+	if s.env.in.Defaults >= instance.DefaultsOf050 || pod.Spec.NodeName == "" {
 		return nil
 	}
 	s.kubelet.MeasureFiles(ctx, pod) // Just after an upgrade, the pod has no measurement yet.

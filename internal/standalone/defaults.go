@@ -10,28 +10,27 @@ import (
 
 // The defaults in this file depend on the instance, which is the node's root directory and identity.
 // Most depend on the release that created the instance, so that an upgrade never changes how a node treats
-// the pods that it already runs. The "strict" defaults apply to instances that 0.3.0 or later created, and
-// the "cautious" defaults to those of 0.4.0 or later. A setting always takes precedence over its default.
+// the pods that it already runs. A setting always takes precedence over its default.
 
 // hasControlPlaneLabel reports whether the Node has the role control-plane. An upgraded node does not
 // get the label, because its pods that avoid that role would become unschedulable.
-func (e *environment) hasControlPlaneLabel() bool { return e.in.HasStrictDefaults() }
+func (e *environment) hasControlPlaneLabel() bool { return e.in.Defaults >= instance.DefaultsOf030 }
 
 // rollsBackAutomatically reports whether an edit whose rollout fails is undone without the operator.
 func (e *environment) rollsBackAutomatically() bool {
-	return ptr.Deref(e.cfg.AutomaticRollback, e.in.HasCautiousDefaults())
+	return ptr.Deref(e.cfg.AutomaticRollback, e.in.Defaults >= instance.DefaultsOf040)
 }
 
 // pinsImages reports whether applications stay on the digests that their tags resolved to. The owner of
 // an upgraded node may rely on a restart to update an image.
 func (e *environment) pinsImages() bool {
-	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.ApplicationDefaults)
+	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.DefaultsOf050)
 }
 
 // storesExtendedPodFields reports whether the API stores the fields of a pod that releases before 0.8.0 dropped. On an
 // upgraded node, that would replace the pods whose manifests have them.
 func (e *environment) storesExtendedPodFields() bool {
-	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.PodFieldDefaults)
+	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.DefaultsOf080)
 }
 
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:
@@ -45,13 +44,13 @@ func (e *environment) memoryModel() hoststats.MemoryModel {
 
 // ignoresMemAvailableByDefault reports whether the node ignores the kernel's estimate only because it was upgraded.
 func (e *environment) ignoresMemAvailableByDefault() bool {
-	return e.cfg.UseMemAvailable == nil && e.in.Defaults < instance.RestartDefaults
+	return e.cfg.UseMemAvailable == nil && e.in.Defaults < instance.DefaultsOf060
 }
 
 // containerLimits returns the reader of the limits that a node in a container follows, or nil.
 func (e *environment) containerLimits() func() container.Limits {
 	switch {
-	case !ptr.Deref(e.cfg.FollowContainerLimits, e.in.HasCautiousDefaults()):
+	case !ptr.Deref(e.cfg.FollowContainerLimits, e.in.Defaults >= instance.DefaultsOf040):
 		return nil
 	case e.ignoresContainerLimitsByDefault():
 		return container.ReadHardLimits // 0.4.0 found no others
@@ -63,12 +62,12 @@ func (e *environment) containerLimits() func() container.Limits {
 // ignoresContainerLimitsByDefault reports whether the node ignores any of its container's limits only because
 // it was upgraded, and not because the user chose so.
 func (e *environment) ignoresContainerLimitsByDefault() bool {
-	return e.cfg.FollowContainerLimits == nil && e.in.Defaults < instance.ApplicationDefaults
+	return e.cfg.FollowContainerLimits == nil && e.in.Defaults < instance.DefaultsOf050
 }
 
 // requiresSOPSMAC reports whether an encrypted file with a wrong MAC is rejected.
 func (e *environment) requiresSOPSMAC() bool {
-	return ptr.Deref(e.cfg.Security.SOPSRequireMAC, e.in.Defaults >= instance.ApplicationDefaults)
+	return ptr.Deref(e.cfg.Security.SOPSRequireMAC, e.in.Defaults >= instance.DefaultsOf050)
 }
 
 // claimsLogPaths reports whether the node provides its containers' logs in /var/log. Only one node of a

@@ -22,15 +22,15 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 			want: decisions{warnsOfLimits: true},
 		},
 		"created by 0.3.0": {
-			generation: instance.StrictDefaults,
+			generation: instance.DefaultsOf030,
 			want:       decisions{preempts: true, label: true, warnsOfLimits: true},
 		},
 		"created by 0.4.0": {
-			generation: instance.CautiousDefaults,
+			generation: instance.DefaultsOf040,
 			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true, warnsOfLimits: true},
 		},
 		"created by 0.5.0": {
-			generation: instance.ApplicationDefaults,
+			generation: instance.DefaultsOf050,
 			want:       decisions{preempts: true, label: true, rollsBack: true, followsLimits: true, pins: true},
 		},
 		"an upgraded node opts in": {
@@ -41,7 +41,7 @@ func TestDefaultsOfNewAndUpgradedNodes(t *testing.T) {
 			cfg: allSetTo(false),
 		},
 		"a new node opts out": {
-			generation: instance.ApplicationDefaults,
+			generation: instance.DefaultsOf050,
 			cfg:        allSetTo(false),
 			want:       decisions{label: true},
 		},
@@ -68,11 +68,11 @@ func TestMemoryModelOfNewAndUpgradedNodes(t *testing.T) {
 		want       hoststats.MemoryModel
 		warns      bool
 	}{
-		"created by 0.5.0":          {instance.ApplicationDefaults, nil, hoststats.WithoutCache, true},
-		"an upgraded node opts in":  {instance.ApplicationDefaults, new(true), hoststats.KernelEstimate, false},
-		"an upgraded node opts out": {instance.ApplicationDefaults, new(false), hoststats.WithoutCache, false},
-		"a new node":                {instance.RestartDefaults, nil, hoststats.KernelEstimate, false},
-		"a new node opts out":       {instance.RestartDefaults, new(false), hoststats.WithoutCache, false},
+		"created by 0.5.0":          {instance.DefaultsOf050, nil, hoststats.WithoutCache, true},
+		"an upgraded node opts in":  {instance.DefaultsOf050, new(true), hoststats.KernelEstimate, false},
+		"an upgraded node opts out": {instance.DefaultsOf050, new(false), hoststats.WithoutCache, false},
+		"a new node":                {instance.DefaultsOf060, nil, hoststats.KernelEstimate, false},
+		"a new node opts out":       {instance.DefaultsOf060, new(false), hoststats.WithoutCache, false},
 	} {
 		e := &environment{cfg: nodeconfig.Config{UseMemAvailable: test.setting}, in: &instance.Instance{Defaults: test.generation}}
 		if got, warns := e.memoryModel(), e.ignoresMemAvailableByDefault(); got != test.want || warns != test.warns {
@@ -105,9 +105,9 @@ func TestStrictSubPathExpr(t *testing.T) {
 		setting    *bool
 		want       bool
 	}{
-		"new node":                 {instance.UpstreamDefaults, nil, true},
-		"upgraded node":            {instance.PodFieldDefaults, nil, false},
-		"an upgraded node opts in": {instance.PodFieldDefaults, new(true), true},
+		"new node":                 {instance.DefaultsOf090, nil, true},
+		"upgraded node":            {instance.DefaultsOf080, nil, false},
+		"an upgraded node opts in": {instance.DefaultsOf080, new(true), true},
 	} {
 		e := &environment{cfg: nodeconfig.Config{StrictSubPathExpr: test.setting}, in: &instance.Instance{Defaults: test.generation}}
 		if got := e.cfg.RejectsEmptySubPathVariables(e.in); got != test.want {

@@ -46,29 +46,17 @@ type Instance struct {
 	Defaults int
 }
 
-// The generations of defaults. Instances of 0.1.0 and 0.2.0 have 0.
+// The generations of defaults, each named after the release that introduced it: DefaultsOf030 is that of 0.3.0.
+// Instances of 0.1.0 and 0.2.0 have 0. docs/reference/configuration.md lists the defaults of each.
 const (
-	// StrictDefaults is the generation of 0.3.0.
-	StrictDefaults = 1
-	// CautiousDefaults is the generation of 0.4.0.
-	CautiousDefaults = 2
-	// ApplicationDefaults is the generation of 0.5.0.
-	ApplicationDefaults = 3
-	// RestartDefaults is the generation of 0.6.0.
-	RestartDefaults = 4
-	// WriterDefaults is the generation of 0.7.0.
-	WriterDefaults = 5
-	// PodFieldDefaults is the generation of 0.8.0.
-	PodFieldDefaults = 6
-	// UpstreamDefaults is the generation since 0.9.0.
-	UpstreamDefaults = 7
+	DefaultsOf030 = 1
+	DefaultsOf040 = 2
+	DefaultsOf050 = 3
+	DefaultsOf060 = 4
+	DefaultsOf070 = 5
+	DefaultsOf080 = 6
+	DefaultsOf090 = 7 // new instances get this one
 )
-
-// HasCautiousDefaults reports whether the instance was created by 0.4.0 or later.
-func (in *Instance) HasCautiousDefaults() bool { return in.Defaults >= CautiousDefaults }
-
-// HasStrictDefaults reports whether the instance was created by 0.3.0 or later.
-func (in *Instance) HasStrictDefaults() bool { return in.Defaults >= StrictDefaults }
 
 // record is the content of instance.json.
 type record struct {
@@ -123,7 +111,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: UpstreamDefaults}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: DefaultsOf090}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

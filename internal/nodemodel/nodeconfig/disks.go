@@ -20,7 +20,7 @@ func (c Config) DiskSettings() (*settings.Settings, error) {
 
 // PoolNode returns the identity with which an instance owns its pools of directory volumes.
 func (Config) PoolNode(in *instance.Instance) dirpool.Node {
-	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.HasStrictDefaults()}
+	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.Defaults >= instance.DefaultsOf030}
 }
 
 // Gate returns the [claimdata.Gate] that guards the data of an instance's claims.
@@ -36,9 +36,9 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		ExportedFile:      in.ExportedState(),
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
-		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.HasCautiousDefaults()),
-		WaitForHostDisks:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.RestartDefaults),
-		WaitForSubmounts:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.WriterDefaults),
+		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf040),
+		WaitForHostDisks:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf060),
+		WaitForSubmounts:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf070),
 		EvictionThreshold: c.DiskEvictionThreshold(in),
 	}
 	if c.Disks.Confine {

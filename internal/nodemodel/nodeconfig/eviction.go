@@ -73,7 +73,7 @@ type hostSize struct{ disk, memory int64 }
 // UsesMemAvailable reports whether an instance derives the signal memory.available from the kernel's estimate.
 // An upgraded node may run steadily below its threshold by that estimate, so it does not by default.
 func (c Config) UsesMemAvailable(in *instance.Instance) bool {
-	return ptr.Deref(c.UseMemAvailable, in.Defaults >= instance.RestartDefaults)
+	return ptr.Deref(c.UseMemAvailable, in.Defaults >= instance.DefaultsOf060)
 }
 
 // hardThresholds returns the effective hard thresholds of an instance on a host of that size.
@@ -86,7 +86,7 @@ func (c Config) hardThresholds(in *instance.Instance, size hostSize) map[string]
 	}
 
 	// An external runtime may store its images on a smaller disk.
-	if in.Defaults >= instance.ApplicationDefaults && size.disk > largeDisk && c.ContainerRuntimeEndpoint == "" {
+	if in.Defaults >= instance.DefaultsOf050 && size.disk > largeDisk && c.ContainerRuntimeEndpoint == "" {
 		lowerDefault("nodefs.available", "10Gi")
 		lowerDefault("imagefs.available", "15Gi")
 	}

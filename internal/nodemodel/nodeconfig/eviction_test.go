@@ -83,11 +83,11 @@ func TestThresholdOfLargeDisk(t *testing.T) {
 		hard       map[string]string
 		size, want int64 // GiB
 	}{
-		"new node":      {instance.ApplicationDefaults, nil, 1000, 15},
-		"small disk":    {instance.ApplicationDefaults, nil, 20, 3},
-		"upgraded node": {instance.CautiousDefaults, nil, 1000, 150},
-		"configured":    {instance.ApplicationDefaults, map[string]string{"nodefs.available": "10%"}, 1000, 100},
-		"none":          {instance.ApplicationDefaults, map[string]string{}, 1000, 0},
+		"new node":      {instance.DefaultsOf050, nil, 1000, 15},
+		"small disk":    {instance.DefaultsOf050, nil, 20, 3},
+		"upgraded node": {instance.DefaultsOf040, nil, 1000, 150},
+		"configured":    {instance.DefaultsOf050, map[string]string{"nodefs.available": "10%"}, 1000, 100},
+		"none":          {instance.DefaultsOf050, map[string]string{}, 1000, 0},
 	} {
 		var c Config
 		c.Kubelet.EvictionHard = test.hard
@@ -105,13 +105,13 @@ func TestThresholdOfSmallHost(t *testing.T) {
 		memory   int64 // MiB
 		want     string
 	}{
-		"small host":    {instance.RestartDefaults, Config{}, 470, "47Mi"},
-		"large host":    {instance.RestartDefaults, Config{}, 4000, "100Mi"},
-		"unknown size":  {instance.RestartDefaults, Config{}, 0, "100Mi"},
-		"upgraded node": {instance.ApplicationDefaults, Config{}, 470, "100Mi"},
-		"adopted":       {instance.ApplicationDefaults, Config{UseMemAvailable: new(true)}, 470, "47Mi"},
-		"configured":    {instance.RestartDefaults, withHardThresholds(map[string]string{"memory.available": "100Mi"}), 470, "100Mi"},
-		"none":          {instance.RestartDefaults, withHardThresholds(map[string]string{}), 470, ""},
+		"small host":    {instance.DefaultsOf060, Config{}, 470, "47Mi"},
+		"large host":    {instance.DefaultsOf060, Config{}, 4000, "100Mi"},
+		"unknown size":  {instance.DefaultsOf060, Config{}, 0, "100Mi"},
+		"upgraded node": {instance.DefaultsOf050, Config{}, 470, "100Mi"},
+		"adopted":       {instance.DefaultsOf050, Config{UseMemAvailable: new(true)}, 470, "47Mi"},
+		"configured":    {instance.DefaultsOf060, withHardThresholds(map[string]string{"memory.available": "100Mi"}), 470, "100Mi"},
+		"none":          {instance.DefaultsOf060, withHardThresholds(map[string]string{}), 470, ""},
 	} {
 		hard := test.config.hardThresholds(&instance.Instance{Defaults: test.defaults}, hostSize{memory: test.memory << 20})
 		if got := hard["memory.available"]; got != test.want {

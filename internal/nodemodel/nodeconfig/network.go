@@ -35,7 +35,7 @@ func (n Network) ServesLoadBalancers() bool { return n.LoadBalancer == nil || *n
 
 // Access returns AllowedNetworks, or its default for an instance.
 func (n Network) Access(in *instance.Instance) podnet.Access {
-	access := podnet.Access{Restricted: n.AllowedNetworks != nil || in.HasStrictDefaults()}
+	access := podnet.Access{Restricted: n.AllowedNetworks != nil || in.Defaults >= instance.DefaultsOf030}
 	for _, text := range n.AllowedNetworks {
 		if p, err := netip.ParsePrefix(text); err == nil { // validateNetwork reports an error
 			access.Allowed = append(access.Allowed, p)

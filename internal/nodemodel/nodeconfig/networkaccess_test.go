@@ -20,7 +20,7 @@ func TestNetworkAccess(t *testing.T) {
 		defaults int
 		want     string
 	}{
-		{nil, instance.StrictDefaults, "{true []}"},
+		{nil, instance.DefaultsOf030, "{true []}"},
 		{nil, 0, "{false []}"},
 		{[]string{}, 0, "{true []}"},
 		{[]string{"100.64.0.0/10", "fd7a::/48"}, 0, "{true [100.64.0.0/10 fd7a::/48]}"},
