@@ -9,12 +9,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
 
 // The limits of a reserved slice and a pod's CFS period survive a systemd reload, and Join moves
 // this process.
 func TestDaemonsUnderSystemd(t *testing.T) {
-	if !underSystemd(t) {
+	if !systemdhost.Inside(t) {
 		return
 	}
 	must := func(err error) {
