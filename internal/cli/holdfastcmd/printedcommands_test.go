@@ -134,7 +134,7 @@ func wordsOf(expr ast.Expr, seen map[ast.Expr]bool) []string {
 	case strings.HasSuffix(name, ".Holdfast"):
 		words = append([]string{"holdfast"}, args...)
 	case strings.HasSuffix(name, ".WithRootDir"):
-		return wordsOf(call.Args[0], seen)
+		words = wordsOf(call.Args[0], seen)
 	case strings.HasSuffix(name, ".Arg"), strings.HasSuffix(name, ".Flag"):
 		if words = wordsOf(call.Fun.(*ast.SelectorExpr).X, seen); words == nil {
 			return nil
@@ -162,10 +162,6 @@ func parseCommandLine(root *cobra.Command, line string, isMention bool) error {
 	for _, word := range shellWord.FindAllString(line, -1) {
 		if slices.Contains([]string{"|", ">", "<", "&&"}, word) {
 			break
-		}
-		// A variable at the end of a word is an optional flag, such as that of the root directory.
-		if stem := strings.TrimSuffix(word, variable); regexp.MustCompile(`[a-z]$`).MatchString(stem) {
-			word = stem
 		}
 		words = append(words, strings.Trim(word, `'"`))
 	}
