@@ -17,7 +17,7 @@ func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
 	for _, v := range podvolumes.Used(pod) {
 		if v.HostPath != nil && poddata.MustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
 			obstacles = append(obstacles, Obstacle{
-				Cause:          "for volume " + v.Name + ", the hostPath " + v.HostPath.Path + " does not exist",
+				Cause:          "the hostPath " + v.HostPath.Path + " does not exist, and volume " + v.Name + " needs it",
 				Remedy:         "correct the path, or create or mount it; after you plug a device in again, restart the pod",
 				HostPathVolume: v.Name,
 			})
