@@ -98,7 +98,35 @@ func (d Directories) Overlap(a, b Location) bool { return d.Resolve(a).Overlaps(
 
 // Shared returns the locations of a that have files in common with one of b.
 func (d Directories) Shared(a, b []Location) []Location {
-	return slices.DeleteFunc(slices.Clone(a), func(l Location) bool {
-		return !slices.ContainsFunc(b, func(other Location) bool { return d.Overlap(l, other) })
-	})
+	others := d.treesOf(b)
+	return slices.DeleteFunc(slices.Clone(a), func(l Location) bool { return !others.overlaps(d.Resolve(l)) })
+}
+
+// trees are sorted prefixes of locations, of which none begins with another. A pod can have tens of thousands of
+// mounts, and the pods of all namespaces wait while two pods are compared, so that must not take a step for each pair.
+type trees []string
+
+func (l Location) prefix() string { return strings.TrimSuffix(string(l), "/") + "/" }
+
+func (d Directories) treesOf(locations []Location) trees {
+	prefixes := make([]string, len(locations))
+	for i, l := range locations {
+		prefixes[i] = d.Resolve(l).prefix()
+	}
+	slices.Sort(prefixes)
+
+	var outermost trees
+	for _, prefix := range prefixes {
+		if len(outermost) == 0 || !strings.HasPrefix(prefix, outermost[len(outermost)-1]) {
+			outermost = append(outermost, prefix)
+		}
+	}
+	return outermost
+}
+
+// overlaps reports whether a resolved location contains one of the trees, or is inside one.
+func (t trees) overlaps(l Location) bool {
+	prefix := l.prefix()
+	i, _ := slices.BinarySearch(t, prefix)
+	return (i < len(t) && strings.HasPrefix(t[i], prefix)) || (i > 0 && strings.HasPrefix(prefix, t[i-1]))
 }

@@ -1,6 +1,8 @@
 package poddata
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,6 +26,50 @@ func TestFreeFieldsStayInTheirLocation(t *testing.T) {
 		}
 		if got, _ := locate("user", &volume, "part"); got != want {
 			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
+}
+
+func TestSharedAgreesWithOverlap(t *testing.T) {
+	dirs := Directories{{Namespace: "ns", Name: "db"}: HostPath("/a/b")}
+	all := []Location{
+		HostPath("/"), HostPath("/a"), HostPath("/a-b"), HostPath("/ab"), HostPath("/a/b"), HostPath("/a/b/c"), HostPath("/a/c"),
+		Claim("ns", "db").Join("d"), Claim("ns", "db2"),
+	}
+	for subset := range 1 << len(all) {
+		var others []Location
+		for i, l := range all {
+			if subset&(1<<i) != 0 {
+				others = append(others, l)
+			}
+		}
+		want := slices.DeleteFunc(slices.Clone(all), func(l Location) bool {
+			return !slices.ContainsFunc(others, func(other Location) bool { return dirs.Overlap(l, other) })
+		})
+		if got := dirs.Shared(all, others); !slices.Equal(got, want) {
+			t.Fatalf("with %q: got %q, want %q", others, got, want)
+		}
+	}
+}
+
+// Allocations stand for the work.
+func TestComparisonsDoNotVisitEachPair(t *testing.T) {
+	const mounts = 300
+	var data [2][]Location
+	var programs [2][]Program
+	for pod := range data {
+		for i := range mounts {
+			l := Claim("user", "data").Join(fmt.Sprintf("%d/%040d", pod, i))
+			data[pod] = append(data[pod], l)
+			programs[pod] = append(programs[pod], Program{Data: l})
+		}
+	}
+	for name, compare := range map[string]func(){
+		"Shared":     func() { Directories{}.Shared(data[0], data[1]) },
+		"Duplicates": func() { Directories{}.Duplicates(programs[0], programs[1]) },
+	} {
+		if got := testing.AllocsPerRun(1, compare); got > 10*mounts {
+			t.Errorf("%s: got %v allocations for %d mounts", name, got, mounts)
 		}
 	}
 }

@@ -46,9 +46,23 @@ func Programs(namespace string, spec *corev1.PodSpec) []Program {
 // Duplicates returns the programs of a that b runs too: the same image, in any version, with the same
 // command and arguments on the same data.
 func (d Directories) Duplicates(a, b []Program) []Program {
-	return slices.DeleteFunc(slices.Clone(a), func(p Program) bool {
-		return !slices.ContainsFunc(b, func(other Program) bool { return p.IsLike(other) && d.Overlap(p.Data, other.Data) })
-	})
+	var duplicates []Program
+	var others trees
+	for i, p := range a {
+		if i == 0 || !p.IsLike(a[i-1]) { // the programs of one container are adjacent
+			var data []Location
+			for _, other := range b {
+				if p.IsLike(other) {
+					data = append(data, other.Data)
+				}
+			}
+			others = d.treesOf(data)
+		}
+		if others.overlaps(d.Resolve(p.Data)) {
+			duplicates = append(duplicates, p)
+		}
+	}
+	return duplicates
 }
 
 // IsLike reports whether two programs differ only in their data.

@@ -115,10 +115,8 @@ func (p places) reserve(snap *snapshot, pending []*corev1.Pod, desiredPods func(
 // isSucceededBy reports whether a pod writes the data or needs a host port of the place's pod.
 func (p place) isSucceededBy(pod *corev1.Pod) bool {
 	data := poddata.Written(p.pod.Namespace, &p.pod.Spec)
-	sharesData := slices.ContainsFunc(poddata.Written(pod.Namespace, &pod.Spec), func(l poddata.Location) bool {
-		return slices.ContainsFunc(data, l.Overlaps)
-	})
-	return sharesData || portsConflict(pod, []*corev1.Pod{p.pod})
+	shared := poddata.Directories(nil).Shared(data, poddata.Written(pod.Namespace, &pod.Spec))
+	return len(shared) > 0 || portsConflict(pod, []*corev1.Pod{p.pod})
 }
 
 // fill ends a vacancy of the workload of a pod that has been bound.
