@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -151,10 +152,24 @@ func (a *Arbiter) Started(ctx context.Context, w succession.Writer) {
 	const timeout = 5 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r := a.newReader()
-	obsolete := slices.DeleteFunc(existing, func(old reservation) bool {
+	a.store.update(a.newReader().obsolete(ctx, existing, w.Workload.Namespace), added)
+}
+
+// obsolete returns the reservations whose workloads no longer ask for their data. A pod of namespace waits for the
+// result, and one StatefulSet can name millions of locations. So a workload of another namespace loses its
+// reservations only if it asks for no pod at all.
+func (r reader) obsolete(ctx context.Context, all reservations, namespace string) reservations {
+	written := map[workload.Key]sets.Set[poddata.Location]{}
+	return slices.DeleteFunc(all, func(old reservation) bool {
 		owner, err := r.workload(ctx, old.Workload)
-		return err != nil || slices.Contains(owner.desired().written(), old.Data)
+		switch {
+		case err != nil:
+			return true
+		case old.Workload.Namespace != namespace:
+			return owner.desired().replicas > 0
+		case written[old.Workload] == nil:
+			written[old.Workload] = sets.New(owner.desired().written()...)
+		}
+		return written[old.Workload].Has(old.Data)
 	})
-	a.store.update(obsolete, added)
 }
