@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -195,4 +196,33 @@ func TestPowerCutLosesHalfAnHour(t *testing.T) {
 			t.Errorf("the day: %s", got)
 		}
 	})
+}
+
+func TestOwnerReferenceIsNoArbitraryKey(t *testing.T) {
+	long := strings.Repeat("a", 1<<16)
+	for name, tc := range map[string]struct {
+		kind, name string
+		want       int
+	}{
+		"a custom resource": {"Cluster", long[:253], 1},
+		"the node":          {kindNode, "a", 0},
+		"a claim":           {kindClaim, "a", 0},
+		"a container":       {kindContainer, "a", 0},
+		"a separator":       {"Deployment\x00shop", "a", 0},
+		"a long kind":       {long, "a", 0},
+		"a long name":       {"Cluster", long, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, stop := startPersistent(t, t.TempDir())
+			defer stop()
+			p := partial("pod", "pod", "app")
+			p.Metadata.Owners = []inventory.PartialOwner{{Kind: tc.kind, Name: tc.name, Controller: true}}
+			r.known.Put(p)
+			r.Stored("n1", &store.Snapshot{Pods: []store.Pod{{Namespace: "ns", Name: "pod", Containers: []store.Container{using("app", 1, 1)}}}}, nil)
+
+			if got, _ := r.Workloads(hour()); len(got["ns"]) != tc.want {
+				t.Errorf("got %d workloads, want %d", len(got["ns"]), tc.want)
+			}
+		})
+	}
 }

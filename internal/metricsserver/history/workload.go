@@ -29,6 +29,9 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 			continue
 		}
 		k := workloadKey(o.Namespace, recurring(o.Workload(), now))
+		if !isValidWorkload(k) {
+			continue
+		}
 		sum, seen := sums[k]
 		if !seen {
 			sum.activity = store.NoActivityRates()
@@ -51,6 +54,14 @@ func (r *Recorder) addWorkloadsLocked(node string, snapshot *store.Snapshot, now
 
 func workloadKey(namespace string, w v1alpha1.Workload) archive.Key {
 	return archive.Key{Kind: w.Kind, Namespace: namespace, Name: w.Name}
+}
+
+// isValidWorkload reports whether a pod's owner can be a key of the archive. The API accepts any text in an owner
+// reference, which could otherwise pose as the node or as another namespace's object, or fill the archive.
+func isValidWorkload(k archive.Key) bool {
+	const maxKind, maxName = 63, 253 // as for any object of the API
+	isReserved := !isWorkload(k) || k.Kind == kindContainer
+	return !isReserved && len(k.Kind) <= maxKind && len(k.Name) <= maxName && !strings.Contains(k.Kind, "\x00")
 }
 
 // recurring returns the CronJob of a Job, and any other workload unchanged. It needs no watch of
