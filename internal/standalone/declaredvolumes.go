@@ -64,7 +64,7 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 			Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
 				"they are in no backup, and are erased when the container restarts", volume.Container, containers[i].VolumeMounts[mount].Name),
 			Hint: fmt.Sprintf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
-				shellword.Command("cp -aT", volume.HostPath, volume.Hidden)),
+				shellword.Command("cp -aT --remove-destination", volume.HostPath, volume.Hidden)), // so that cp writes through no symlink there
 		}, true
 	}
 

@@ -218,8 +218,8 @@ func copyOnHost(source, target string, old contents, isStale bool) []shellword.L
 		prepare = mkdir.Arg(target + partialSuffix).And(entries.Flag("-exec mv --backup=numbered -t", target+partialSuffix).Flag("{} +"))
 	}
 	inner, isInner := strings.CutPrefix(target, source+"/")
-	if !isInner {
-		return []shellword.Line{prepare, shellword.Command("cp").Flag("-a").Arg(source+"/.", target)}
+	if !isInner { // lost+found stays in the target, and cp would write through a container's symlink of that name, or in it
+		return []shellword.Line{prepare, shellword.Command("cp").Flag("-a --remove-destination").Arg(source+"/.", target)}
 	}
 
 	// cp does not copy a directory into itself.
