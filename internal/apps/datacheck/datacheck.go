@@ -149,11 +149,12 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		return Result{}, err
 	}
 
+	isSame := func(a, b poddata.Location) bool { return volumes.isSame(ctx, a, b) }
 	found := Result{Awaited: e.Awaited}
 	var losses []loss
 	var left, switched []move
 	for _, m := range moves {
-		if m.isVoid(volumes.dirs) || !volumes.isBound(m.data()) {
+		if m.isVoid(isSame) || !volumes.isBound(m.data()) {
 			continue
 		}
 		source := m.from.mountAt(m.path).Location // unlike m.data(), it has no subPathExpr
@@ -196,7 +197,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		remedy := undoRemedy + volumes.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
 		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, losses), remedy)}
 	}
-	found.LeftBehind = e.leftBehind(left, volumes.dirs)
+	found.LeftBehind = e.leftBehind(left, isSame)
 	return found, nil
 }
 
@@ -279,7 +280,7 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 	switch {
 	case !isDataVolume(now):
 		return isDeclared && !e.Restores
-	case s.dirs.Resolve(now.Location) == s.dirs.Resolve(old.Location), e.mayCopy(l):
+	case s.isSame(ctx, now.Location, old.Location), e.mayCopy(l):
 		return false
 	case isAwaited && (isLive || s.compare(ctx, l.source(), l.target(), lacksWrite)):
 		return true

@@ -45,7 +45,7 @@ func (l LeftBehind) HasExpired(now time.Time, isGood bool, objects []manifest.Do
 }
 
 // leftBehind returns [History.LeftBehind] after an edit whose moves leave data.
-func (e change) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind {
+func (e change) leftBehind(moves []move, isSame func(a, b poddata.Location) bool) []LeftBehind {
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
 	for _, m := range moves {
 		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now(), Moved: m.isMoved, Quiet: m.isQuiet}
@@ -59,7 +59,7 @@ func (e change) leftBehind(moves []move, dirs poddata.Directories) []LeftBehind 
 	}
 
 	hasReturned := func(l LeftBehind) bool {
-		hasIt := func(c container) bool { return dirs.Resolve(c.dataAt(l.Path)) == dirs.Resolve(l.Data) }
+		hasIt := func(c container) bool { return isSame(c.dataAt(l.Path), l.Data) }
 		return len(filter(containersOf(e.After...), hasIt)) > len(filter(containersOf(e.Before...), hasIt))
 	}
 	var left []LeftBehind

@@ -161,12 +161,13 @@ func (c container) movesTo(successors []container) []move {
 			}
 		}
 	}
-	return filter(moves, func(m move) bool { return c.mountAt(m.path).WritesData() && !m.isVoid(nil) })
+	hasSameName := func(a, b poddata.Location) bool { return a == b }
+	return filter(moves, func(m move) bool { return c.mountAt(m.path).WritesData() && !m.isVoid(hasSameName) })
 }
 
 // isVoid reports whether a successor has the same data at the same path after all.
-func (m move) isVoid(dirs poddata.Directories) bool {
-	return slices.ContainsFunc(m.to, func(to container) bool { return dirs.Resolve(to.dataAt(m.path)) == dirs.Resolve(m.data()) })
+func (m move) isVoid(isSame func(a, b poddata.Location) bool) bool {
+	return slices.ContainsFunc(m.to, func(to container) bool { return isSame(to.dataAt(m.path), m.data()) })
 }
 
 // Targets returns the volumes that an edit puts at the paths where containers had other data.

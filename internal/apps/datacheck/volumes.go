@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"time"
 
@@ -153,6 +154,28 @@ func (s *volumeView) bind(volumes map[string]*v1.PersistentVolume, defaultClass 
 func (s *volumeView) isBound(l poddata.Location) bool {
 	name, _, isClaim := l.Claim()
 	return !isClaim || (s.live[name] != nil && s.live[name].Status.Phase == v1.ClaimBound)
+}
+
+// isSame reports whether two locations are known to be the same data, such as a path through a symlink and its target.
+func (s *volumeView) isSame(ctx context.Context, a, b poddata.Location) bool {
+	a, b = s.dirs.Resolve(a), s.dirs.Resolve(b)
+	pathA, isOnHostA := a.HostPath()
+	pathB, isOnHostB := b.HostPath()
+	return a == b || (isOnHostA && isOnHostB && s.checker.isSameFile(ctx, pathA, pathB))
+}
+
+// isSameFile reports false for a path on a mount that does not respond.
+func (c *Checker) isSameFile(ctx context.Context, a, b string) bool {
+	stat := func(name string) (fs.FileInfo, error) {
+		// The key is that of inspectDir, so a dead mount costs only one timeout.
+		return fscall.Do(ctx, &c.dirReads, name, dirTimeout, func() (fs.FileInfo, error) { return os.Stat(name) })
+	}
+	infoA, errA := stat(a)
+	infoB, errB := stat(b)
+	if errors.Is(errA, fs.ErrNotExist) && errors.Is(errB, fs.ErrNotExist) && path.Base(a) == path.Base(b) {
+		return c.isSameFile(ctx, path.Dir(a), path.Dir(b)) // For example, no directory has the name of a subPathExpr.
+	}
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 func (s *volumeView) inspect(ctx context.Context, l poddata.Location) contents {
