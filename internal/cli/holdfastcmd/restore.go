@@ -397,7 +397,7 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 	}
 	index, err := restore.Claims(ctx, cfg, claims, source)
 	if err != nil {
-		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), err)
+		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), f.withLinkHint(err, cfg.Instance, index))
 	}
 
 	for _, line := range f.claimResults(index, claims) {

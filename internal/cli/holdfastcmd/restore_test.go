@@ -146,3 +146,15 @@ func TestListMarksPartialBackups(t *testing.T) {
 		t.Errorf("got %q, %v, want it to contain %q", out.String(), err, want)
 	}
 }
+
+func TestDirectoryBehindALinkCanBeCopied(t *testing.T) {
+	const dir = "/srv/link/site"
+	index := archive.Index{Parts: []archive.Part{{Name: dir, ResticSnapshot: "0123456789", Volume: claimdata.HostDirectory(dir)}}}
+	for cause, want := range map[error]bool{&claimdata.LinkError{Link: "/srv/link", Writable: "/srv"}: true, claimdata.ErrNoSpace: false} {
+		refused := &claimdata.RefusedError{Claims: []string{dir}, Causes: []error{cause}}
+		err := new(restoreFlags).withLinkHint(refused, &instance.Instance{Root: instance.DefaultRoot}, index)
+		if got := strings.Contains(err.Error(), "holdfast restic restore 01234567:/holdfast/host"+dir); got != want {
+			t.Errorf("got %q, want a command that copies the files: %t", err, want)
+		}
+	}
+}

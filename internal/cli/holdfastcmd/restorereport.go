@@ -2,6 +2,7 @@ package holdfastcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -112,4 +114,19 @@ func whyLeftOut(index archive.Index, name string) string {
 		}
 	}
 	return name + " is not in the backup."
+}
+
+// withLinkHint adds the command that copies the files of each host directory that was rejected because of a symlink.
+func (f *restoreFlags) withLinkHint(err error, in *instance.Instance, index archive.Index) error {
+	refused, ok := errors.AsType[*claimdata.RefusedError](err)
+	if !ok {
+		return err
+	}
+	for i, name := range refused.Claims {
+		_, hasLink := errors.AsType[*claimdata.LinkError](refused.Causes[i])
+		if p := index.Part(name); hasLink && p != nil && p.IsHostPath() {
+			err = fmt.Errorf("%w\nTo copy the files of %s into a new directory: %s", err, name, f.repository.copyVolumeCommand(in, *p))
+		}
+	}
+	return err
 }

@@ -28,11 +28,17 @@ type LinkError struct {
 	Link string
 	// Writable is the directory above Link that a container can write.
 	Writable string
+
+	// isFixed is set if the path is that of a backup, so the owner cannot use another.
+	isFixed bool
 }
 
 func (e *LinkError) Error() string {
-	return fmt.Sprintf("%s is a symlink, which is not followed because containers can write to %s: "+
-		"replace the link with a directory; or, if you have created the link, use the path of its target instead", e.Link, e.Writable)
+	remedy := "replace the link with a directory; or, if you have created the link, use the path of its target instead"
+	if e.isFixed {
+		remedy = "to restore the data at this path, first replace the link with a directory"
+	}
+	return fmt.Sprintf("%s is a symlink, which is not followed because containers can write to %s: %s", e.Link, e.Writable, remedy)
 }
 
 // resolve is realPath for the path of a volume. The error is a *LinkError.

@@ -65,6 +65,8 @@ func TestLinkOfAContainerIsNotFollowed(t *testing.T) {
 						t.Errorf("%s: got %v, want an error for the link", path, err)
 					}
 				}
+				wantError(t, errRead, "use the path of its target")
+				wantError(t, errRestore, "to restore the data at this path")
 			}
 			wantFiles(t, n.path("private"), private)
 		})

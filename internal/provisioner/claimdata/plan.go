@@ -305,6 +305,9 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 
 	var err error
 	c.at, err = s.locate(ctx, v)
+	if link, ok := errors.AsType[*LinkError](err); ok {
+		link.isFixed = v.fromBackup()
+	}
 	c.lost = errors.Is(err, errLost)
 	switch {
 	case errors.Is(err, dirpool.ErrDamaged):
