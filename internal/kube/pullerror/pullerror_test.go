@@ -84,11 +84,11 @@ func TestBackoffStaysShortWithoutARateLimit(t *testing.T) {
 
 func TestMayBeBrief(t *testing.T) {
 	for message, want := range map[string]bool{
-		status + "429 Too Many Requests":                    true,
-		status + "502 Bad Gateway":                          true,
-		status + "503 Service Unavailable":                  true,
-		`GET "https://a/token": response status code 503: `: true,
-		resolving + `Head "https://reg.example/v2/": EOF`:   true,
+		status + "429 Too Many Requests":                        true,
+		status + "502 Bad Gateway":                              true,
+		status + "503 Service Unavailable":                      true,
+		`GET "https://a/token": response status code 503: down`: true,
+		resolving + `Head "https://reg.example/v2/": EOF`:       true,
 		interrupted:                 true,
 		status + "401 Unauthorized": false,
 		unreachable:                 false,

@@ -200,7 +200,7 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			return invoke(ctx, method, req, reply, conn, opts...)
 		}
 		failures := endpointFailures{logFile: logFile, image: name}
-		var denials string
+		var denials strings.Builder
 		for _, auth := range a.attempts(reference.Domain(name), reference.Path(name), pull.GetAuth()) {
 			attempt := proto.CloneOf(pull)
 			attempt.Auth = auth
@@ -211,10 +211,10 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			}
 			host := Endpoint{URL: auth.GetServerAddress()}.host()
 			failures.collect(host)
-			denials += pullerror.CredentialsNote(cmp.Or(failures.causes[host], err.Error()), a.originOf(auth, pull.GetAuth()))
+			denials.WriteString(pullerror.CredentialsNote(cmp.Or(failures.causes[host], err.Error()), a.originOf(auth, pull.GetAuth())))
 		}
 		s := status.Convert(withRemedy(failures.addTo(err), reference.Domain(name)))
-		return status.Error(s.Code(), s.Message()+denials)
+		return status.Error(s.Code(), s.Message()+denials.String())
 	}
 }
 
