@@ -46,7 +46,8 @@ type check struct {
 	// isDownloading is set while such an attempt waits for a download. After a boot or a start, the active revision
 	// normally waits for the check. A download may take hours, so the revision then starts meanwhile.
 	isDownloading bool
-	// lacksImage is set once the last attempt has waited for a download. The status then names that as the cause.
+	// lacksImage is set when the running attempt waits for a download, and is cleared when the next attempt starts. The
+	// status of a slow check or a delayed rollback then says that it waits for images.
 	lacksImage bool
 
 	// cancel and running belong to the running attempt, and are nil between attempts.

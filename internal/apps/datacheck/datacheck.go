@@ -76,8 +76,9 @@ type History struct {
 	// LeftBehind are the volumes that recent edits have taken from a workload.
 	LeftBehind []LeftBehind
 
-	// Restores is set if the edit returns to a version that has been good, as "git revert" does. The program has worked
-	// on those volumes, so an empty one holds the edit only if its data has been moved.
+	// Restores is set for a rollback, or for an edit that returns to a good revision, as "git revert" does. The program
+	// has worked on those volumes, so an empty one holds the edit only if it is awaited or its data has been moved away.
+	// A missing volume still holds the edit.
 	Restores bool
 	// HasFailed is set if the applied revision has failed its trial. The edit may be correcting a wrong path, so a
 	// workload that is down has nothing to lose in an empty volume.

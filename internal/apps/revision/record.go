@@ -105,7 +105,9 @@ type Record struct {
 	StoppedWorkloads []manifest.Key `json:"stoppedWorkloads,omitempty"`
 	// PausedByOwner is set by "holdfast pause". The start of the last stopped workload then leaves the application paused.
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
-	// Repair is set from a pause until the node has undone all that kubectl changed during it.
+	// Repair is set when the application is paused. After the resume, the node reapplies the manifests and restores
+	// workloads that were scaled to zero. It warns of other fields that kubectl set during the pause, and clears Repair
+	// when none remain.
 	Repair *Repair `json:"repair,omitempty"`
 	// KeptPlaces are the CPU and memory that the application's pods had, if it was stopped while an edit was held. The
 	// owner is then probably copying data. The scheduler counts them as used, so that the pods fit again afterwards.
@@ -119,8 +121,9 @@ type Record struct {
 	// DownWorkloads are the workloads that had such files at "holdfast down". They still exist in the API, unlike
 	// after a stop, so the kubelet holds their pods until StoppedData has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
-	// AwaitedVolumes are volumes that need a fresh copy of the data before an edit may switch to them, although they
-	// may have files. [Record.Awaited] adds the volume that the latest move has left.
+	// AwaitedVolumes need a fresh copy of the data before an edit may switch to them, even if they have files. They are
+	// the destinations of held edits, and the volumes that a move or a rollback has left. [Record.Awaited] adds the
+	// volumes from which Active has moved data, unless Active has failed.
 	AwaitedVolumes []poddata.Location `json:"awaitedStores,omitempty"`
 
 	// The fields below concern images.
@@ -130,8 +133,8 @@ type Record struct {
 	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
 	// Imported are the tags for which an image has been loaded from an archive, and has not become a revision yet.
 	Imported []string `json:"imported,omitempty"`
-	// Restarts has the time of the last "kubectl rollout restart" that the node has seen of each workload, by the keys
-	// of [Pins]. Another time in the pod template is a new restart, which resolves the tags again.
+	// Restarts maps each workload, keyed as in [Pins], to the time of the last "kubectl rollout restart" that the node
+	// has handled. Another time in the pod template makes the node resolve the tags again, unless the manifest sets it.
 	Restarts map[string]string `json:"restarts,omitempty"`
 	// UpdateFailure is set from a "holdfast update" that has failed until one succeeds.
 	UpdateFailure *UpdateFailure `json:"updateFailure,omitempty"`
