@@ -24,7 +24,7 @@ func TestFreeFieldsStayInTheirLocation(t *testing.T) {
 		if err := yaml.UnmarshalStrict([]byte(source), &volume); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := locate("user", &volume, "part"); got != want {
+		if got := sourceOf("user", &volume).locate("part"); got != want {
 			t.Errorf("%s: got %q, want %q", source, got, want)
 		}
 	}

@@ -4,7 +4,6 @@ package poddata
 
 import (
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -12,8 +11,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 )
 
 // A Mount is a container's use of a volume, as a directory, a file or a block device.
@@ -28,7 +25,8 @@ type Mount struct {
 	// PerPod is set for a subPathExpr, which usually gives each pod its own part of Location.
 	PerPod bool
 	// Location includes SubPath. It is empty unless the mount is data: a claim, a network volume, or a host
-	// directory or disk that is not part of the host's system.
+	// directory or disk that is not part of the host's system. In a pod with more than maxParts mounts, it is
+	// the whole volume.
 	Location Location
 	Writable bool
 }
@@ -39,21 +37,39 @@ func (m Mount) WritesData() bool { return m.Writable && m.Location != "" }
 // Contains reports whether a path of the container is in the mount.
 func (m Mount) Contains(name string) bool { return contains(m.Path, path.Clean(name)) }
 
+// maxParts is the number of mounts up to which a pod's subPaths are told apart. A template can have tens of thousands,
+// and each location repeats the source of its volume, is recorded, and is compared with those of all namespaces.
+const maxParts = 1000
+
 // Mounts returns the mounts of all containers of a pod, in the order of the spec. They point into spec.
 func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
+	volumes := map[string]*source{}
+	for i := range slices.Backward(spec.Volumes) { // The first of a name counts.
+		volumes[spec.Volumes[i].Name] = sourceOf(namespace, &spec.Volumes[i])
+	}
+
 	var mounts []Mount
 	for i := range spec.InitContainers {
 		c := &spec.InitContainers[i]
 		isSidecar := ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways
-		mounts = append(mounts, mountsOf(namespace, spec, c, !isSidecar)...)
+		mounts = append(mounts, mountsOf(volumes, c, !isSidecar)...)
 	}
 	for i := range spec.Containers {
-		mounts = append(mounts, mountsOf(namespace, spec, &spec.Containers[i], false)...)
+		mounts = append(mounts, mountsOf(volumes, &spec.Containers[i], false)...)
+	}
+
+	for i, m := range mounts {
+		if len(mounts) > maxParts {
+			mounts[i].Location = volumes[m.Volume.Name].whole
+		} else {
+			mounts[i].Location = volumes[m.Volume.Name].locate(m.SubPath)
+		}
 	}
 	return mounts
 }
 
-func mountsOf(namespace string, spec *corev1.PodSpec, c *corev1.Container, isInit bool) []Mount {
+// mountsOf returns the mounts of a container, without their locations.
+func mountsOf(volumes map[string]*source, c *corev1.Container, isInit bool) []Mount {
 	uses := slices.Clone(c.VolumeMounts)
 	for _, device := range c.VolumeDevices {
 		uses = append(uses, corev1.VolumeMount{Name: device.Name, MountPath: device.DevicePath})
@@ -61,43 +77,15 @@ func mountsOf(namespace string, spec *corev1.PodSpec, c *corev1.Container, isIni
 
 	var mounts []Mount
 	for _, use := range uses {
-		i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == use.Name })
-		if i < 0 {
-			continue
+		if s, ok := volumes[use.Name]; ok {
+			mounts = append(mounts, Mount{
+				Container: c, Init: isInit, Volume: s.volume,
+				Path: path.Clean(use.MountPath), SubPath: use.SubPath, PerPod: use.SubPathExpr != "",
+				Writable: !s.readOnly && !use.ReadOnly,
+			})
 		}
-		volume := &spec.Volumes[i]
-		location, readOnly := locate(namespace, volume, use.SubPath)
-		mounts = append(mounts, Mount{
-			Container: c, Init: isInit, Volume: volume,
-			Path: path.Clean(use.MountPath), SubPath: use.SubPath, PerPod: use.SubPathExpr != "",
-			Location: location, Writable: !readOnly && !use.ReadOnly,
-		})
 	}
 	return mounts
-}
-
-// locate returns the location of a part of a volume, or "" if it is not data, and whether the volume is read-only.
-func locate(namespace string, v *corev1.Volume, subPath string) (_ Location, readOnly bool) {
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return Claim(namespace, v.PersistentVolumeClaim.ClaimName).Join(subPath), v.PersistentVolumeClaim.ReadOnly
-	case v.HostPath != nil:
-		source := corev1.HostPathVolumeSource{Path: path.Join(v.HostPath.Path, subPath), Type: v.HostPath.Type}
-		if !hostvolume.IsData(&source) && ptr.Deref(source.Type, "") != corev1.HostPathBlockDev {
-			return "", false
-		}
-		return HostPath(source.Path), false
-	case v.NFS != nil:
-		return nfsExport(v.NFS).Join(subPath), v.NFS.ReadOnly
-	case v.CSI != nil: // only its driver knows whether it outlives the pod, as an SMB share does
-		words := []string{csiPrefix + v.CSI.Driver}
-		for _, key := range slices.Sorted(maps.Keys(v.CSI.VolumeAttributes)) {
-			words = append(words, key+"="+v.CSI.VolumeAttributes[key])
-		}
-		return Location(strings.Join(words, " ")).Join(subPath), ptr.Deref(v.CSI.ReadOnly, false)
-	default:
-		return "", v.EmptyDir == nil && v.Ephemeral == nil
-	}
 }
 
 // Written returns the sorted locations that the containers of a pod can write.
