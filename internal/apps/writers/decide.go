@@ -262,10 +262,10 @@ func (f facts) checkCopy(other podFacts) decision {
 // programs. The candidate's workload may have made them for another program, before an edit turned it into a copy.
 // If it kept them, it would start as soon as the original restarts.
 func (f facts) supersededBy(original podFacts, same []poddata.Program) []reservation {
+	own := f.reservations.of(f.pod.Workload)
 	var superseded []reservation
-	for _, data := range dataOf(same) {
-		covers := func(r reservation) bool { return r.Workload == original.Workload && f.dirs.Overlap(r.Data, data) }
-		if f.reservations.has(f.pod.Workload, data) && slices.ContainsFunc(f.reservations, covers) {
+	for _, data := range f.dirs.Shared(dataOf(same), f.reservations.of(original.Workload).UnsortedList()) {
+		if own.Has(data) {
 			superseded = append(superseded, reservation{f.pod.Workload, data})
 		}
 	}

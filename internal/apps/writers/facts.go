@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -117,7 +118,7 @@ func (f facts) contested(other podFacts) []poddata.Location {
 	// If a third replica writes the data anyway, a wait protects nothing.
 	for _, replica := range f.others {
 		if replica.Workload == f.pod.Workload && replica.UID != other.UID && replica.Started && !replica.Terminating {
-			data = slices.DeleteFunc(data, func(l poddata.Location) bool { return slices.Contains(replica.Data, l) })
+			data = slices.DeleteFunc(data, sets.New(replica.Data...).Has)
 		}
 	}
 	return data
@@ -125,7 +126,8 @@ func (f facts) contested(other podFacts) []poddata.Location {
 
 // unreservedPrograms returns the candidate's programs on the data that its workload has not reserved.
 func (f facts) unreservedPrograms() []poddata.Program {
-	return slices.DeleteFunc(f.pod.Programs(), func(p poddata.Program) bool { return f.reservations.has(f.pod.Workload, p.Data) })
+	reserved := f.reservations.of(f.pod.Workload)
+	return slices.DeleteFunc(f.pod.Programs(), func(p poddata.Program) bool { return reserved.Has(p.Data) })
 }
 
 // competingReservations returns the reservations of other workloads that may make the candidate wait.
@@ -133,11 +135,16 @@ func (f facts) competingReservations() reservations {
 	if !f.oneWriter {
 		return nil
 	}
-	programs := f.unreservedPrograms()
-	return slices.DeleteFunc(slices.Clone(f.reservations), func(r reservation) bool {
-		overlaps := func(p poddata.Program) bool { return f.dirs.Overlap(p.Data, r.Data) }
-		return r.Workload == f.pod.Workload || !slices.ContainsFunc(programs, overlaps)
-	})
+	var reserved, unreserved []poddata.Location
+	for _, r := range f.reservations {
+		reserved = append(reserved, r.Data)
+	}
+	for _, p := range f.unreservedPrograms() {
+		unreserved = append(unreserved, p.Data)
+	}
+
+	shared := sets.New(f.dirs.Shared(reserved, unreserved)...)
+	return slices.DeleteFunc(slices.Clone(f.reservations), func(r reservation) bool { return r.Workload == f.pod.Workload || !shared.Has(r.Data) })
 }
 
 // isLaterReplica reports whether the candidate is a replica of a StatefulSet with an ordinal above 0.

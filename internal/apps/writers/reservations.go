@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
@@ -24,11 +26,18 @@ type reservations []reservation
 
 // missing returns the part of data that a workload has not reserved.
 func (all reservations) missing(key workload.Key, data []poddata.Location) []poddata.Location {
-	return slices.DeleteFunc(slices.Clone(data), func(l poddata.Location) bool { return all.has(key, l) })
+	return slices.DeleteFunc(slices.Clone(data), all.of(key).Has)
 }
 
-func (all reservations) has(key workload.Key, data poddata.Location) bool {
-	return slices.Contains(all, reservation{key, data})
+// of returns the data that a workload has reserved.
+func (all reservations) of(key workload.Key) sets.Set[poddata.Location] {
+	data := sets.New[poddata.Location]()
+	for _, r := range all {
+		if r.Workload == key {
+			data.Insert(r.Data)
+		}
+	}
+	return data
 }
 
 // record is the content of the state file.
@@ -91,9 +100,11 @@ func (s *store) update(removed, added []reservation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	all := slices.DeleteFunc(slices.Clone(s.record.Reservations), func(r reservation) bool { return slices.Contains(removed, r) })
+	all := slices.DeleteFunc(slices.Clone(s.record.Reservations), sets.New(removed...).Has)
+	present := sets.New(all...)
 	for _, r := range added {
-		if !slices.Contains(all, r) {
+		if !present.Has(r) {
+			present.Insert(r)
 			all = append(all, r)
 		}
 	}
