@@ -123,12 +123,14 @@ func Message(reasons ...Reason) string {
 
 func (rs Reasons) join(nodes string) string {
 	var parts []string
+	seen := map[string]bool{}
 	for _, r := range rs {
 		text := r.text
 		if slices.Contains(nodeCauses(), r.Cause) {
 			text = nodes + text
 		}
-		if !slices.Contains(parts, text) {
+		if !seen[text] {
+			seen[text] = true
 			parts = append(parts, text)
 		}
 	}

@@ -132,6 +132,10 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 	return nil
 }
 
+// maxResourceReasons limits the insufficient resources that are named. A pod can request tens of thousands, and the
+// pods of all namespaces wait while each is described.
+const maxResourceReasons = 10
+
 // resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
 // free.
 func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
@@ -158,6 +162,9 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
 	}
 
 	for _, name := range sortedNames(requests) {
+		if len(reasons) == maxResourceReasons {
+			break
+		}
 		quantity := requests[name]
 		left := free[name]
 		isRequested := quantity.Cmp(apiresource.Quantity{}) > 0

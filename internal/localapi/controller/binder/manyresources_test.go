@@ -1,0 +1,22 @@
+package binder
+
+import (
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
+)
+
+func TestInsufficientResourcesAreBounded(t *testing.T) {
+	requests := corev1.ResourceList{}
+	for i := range 100 {
+		requests[corev1.ResourceName(fmt.Sprint("example.com/r", i))] = apiresource.MustParse("1")
+	}
+	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}}}}
+	node := &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{corev1.ResourcePods: apiresource.MustParse("10")}}}
+
+	if got := len(resourceReasons(pod, &snapshot{node: node})); got != maxResourceReasons {
+		t.Errorf("got %d reasons, want %d", got, maxResourceReasons)
+	}
+}
