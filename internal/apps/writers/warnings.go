@@ -9,6 +9,7 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -44,13 +45,16 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod) ([]health.Problem, error) {
 	var running []succession.Writer
 	var programs [][]poddata.Program
+	var identities []sets.Set[poddata.Identity]
 	for _, pod := range pods {
 		// After a restore, a pod that waits may still have the phase Running.
 		runs := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
 		if runs && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.DeletionTimestamp == nil {
 			w := succession.WriterOf(pod)
 			running = append(running, w)
-			programs = append(programs, w.Programs())
+			own := w.Programs()
+			programs = append(programs, own)
+			identities = append(identities, identitiesOf(own))
 		}
 	}
 
@@ -60,7 +64,7 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 	var warnings []health.Problem
 	for i, w := range running {
 		for j, other := range running {
-			isAlike := slices.ContainsFunc(programs[i], func(p poddata.Program) bool { return slices.ContainsFunc(programs[j], p.IsLike) })
+			isAlike := slices.ContainsFunc(programs[i], func(p poddata.Program) bool { return identities[j].Has(p.Identity) })
 			if i == j || reported[w.Workload] || !isAlike {
 				continue
 			}
@@ -87,6 +91,14 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 		}
 	}
 	return warnings, nil
+}
+
+func identitiesOf(programs []poddata.Program) sets.Set[poddata.Identity] {
+	identities := sets.New[poddata.Identity]()
+	for _, p := range programs {
+		identities.Insert(p.Identity)
+	}
+	return identities
 }
 
 // needsWarning reports whether to warn of two pods that run the same program on the same data.

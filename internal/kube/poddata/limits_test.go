@@ -50,3 +50,11 @@ func TestManyPartsCountAsTheirVolume(t *testing.T) {
 		t.Errorf("above the limit: got %d locations, want only the claim", len(got))
 	}
 }
+
+func TestLongSubPathCountsAsItsVolume(t *testing.T) {
+	pod := podWithParts(corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "db"}}, 1)
+	pod.Containers[0].VolumeMounts[0].SubPath = strings.Repeat("s", maxSource+1)
+	if got := Written("web", pod)[0]; got != Claim("web", "db") {
+		t.Errorf("got a location of %d bytes, want the claim", len(got))
+	}
+}

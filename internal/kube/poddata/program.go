@@ -1,7 +1,8 @@
 package poddata
 
 import (
-	"slices"
+	"crypto/sha256"
+	"fmt"
 	"strings"
 
 	"github.com/distribution/reference"
@@ -25,20 +26,30 @@ func DeclaresSharing(annotations map[string]string) bool {
 
 // A Program is one use of data by a container that runs as long as its pod.
 type Program struct {
-	// Image has neither tag nor digest.
-	Image         string
-	Command, Args []string
-	Data          Location
+	Identity Identity
+	Data     Location
+}
+
+// An Identity is the digest of a container's image, without its tag and digest, and of its command and arguments.
+type Identity [sha256.Size]byte
+
+func identityOf(c *corev1.Container) Identity {
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q", Repository(c.Image), c.Command, c.Args))
 }
 
 // Programs returns an entry for each mount through which a container of a pod, or a sidecar, can write data that
 // other pods may have too.
 func Programs(namespace string, spec *corev1.PodSpec) []Program {
 	var programs []Program
+	identities := map[*corev1.Container]Identity{}
 	for _, m := range Mounts(namespace, spec) {
-		if c := m.Container; m.WritesData() && !m.Init && !m.PerPod {
-			programs = append(programs, Program{Image: Repository(c.Image), Command: c.Command, Args: c.Args, Data: m.Location})
+		if !m.WritesData() || m.Init || m.PerPod {
+			continue
 		}
+		if _, ok := identities[m.Container]; !ok {
+			identities[m.Container] = identityOf(m.Container)
+		}
+		programs = append(programs, Program{Identity: identities[m.Container], Data: m.Location})
 	}
 	return programs
 }
@@ -46,28 +57,22 @@ func Programs(namespace string, spec *corev1.PodSpec) []Program {
 // Duplicates returns the programs of a that b runs too: the same image, in any version, with the same
 // command and arguments on the same data.
 func (d Directories) Duplicates(a, b []Program) []Program {
+	data := map[Identity][]Location{}
+	for _, p := range b {
+		data[p.Identity] = append(data[p.Identity], p.Data)
+	}
+	others := map[Identity]trees{}
+	for identity, locations := range data {
+		others[identity] = d.treesOf(locations)
+	}
+
 	var duplicates []Program
-	var others trees
-	for i, p := range a {
-		if i == 0 || !p.IsLike(a[i-1]) { // the programs of one container are adjacent
-			var data []Location
-			for _, other := range b {
-				if p.IsLike(other) {
-					data = append(data, other.Data)
-				}
-			}
-			others = d.treesOf(data)
-		}
-		if others.overlaps(d.Resolve(p.Data)) {
+	for _, p := range a {
+		if others[p.Identity].overlaps(d.Resolve(p.Data)) {
 			duplicates = append(duplicates, p)
 		}
 	}
 	return duplicates
-}
-
-// IsLike reports whether two programs differ only in their data.
-func (p Program) IsLike(other Program) bool {
-	return p.Image == other.Image && slices.Equal(p.Command, other.Command) && slices.Equal(p.Args, other.Args)
 }
 
 // Repository returns an image's name without its tag and digest.

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 )
 
-// maxSource limits the bytes that a volume's source adds to a location. The API accepts any length.
+// maxSource limits the bytes that a volume's source, and a subPath, add to a location. The API accepts any length.
 const maxSource = 4096
 
 // A source is where a volume has its files.
@@ -61,6 +61,9 @@ func sourceOf(namespace string, v *corev1.Volume) *source {
 func (s *source) locate(subPath string) Location {
 	if s.top == "" {
 		return ""
+	}
+	if len(subPath) > maxSource {
+		subPath = "" // No such path can be mounted.
 	}
 	top, isHostPath := s.top.HostPath()
 	if !isHostPath {
