@@ -18,6 +18,10 @@ import (
 // it is all that is left of the pod's spec.
 const sandboxAnnotation = "holdfast.dev/sandbox.writer"
 
+// maxRecord limits that annotation, in bytes. The runtime lists the sandboxes of all pods in one message of 16 MiB.
+// A pod with a larger record is recorded without its data, so no successor waits for it once its spec is gone.
+const maxRecord = 64 << 10
+
 // A Writer is a pod with the data that it can write.
 type Writer struct {
 	Workload workload.Key       `json:"workload"`
@@ -54,7 +58,11 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
-	record, _ := json.Marshal(WriterOf(pod)) // it has no field that can fail
+	w := WriterOf(pod)
+	record, _ := json.Marshal(w) // it has no field that can fail
+	if len(record) > maxRecord {
+		record, _ = json.Marshal(Writer{Static: w.Static})
+	}
 	annotations[sandboxAnnotation] = string(record)
 	return annotations
 }
