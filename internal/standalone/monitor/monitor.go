@@ -218,9 +218,10 @@ func (m *Monitor) withholdLocked(problems []health.Problem, lacksAPI bool) (reco
 		return problems, nil
 	}
 
+	known := keysOf(m.last)
 	for _, p := range problems {
 		mayBeSilenced := !p.Silenced && isOfAPIObject(p) && p.Object.Kind != "Pod"
-		if mayBeSilenced && !contains(m.last, p) {
+		if mayBeSilenced && !known[p.Key()] {
 			withheld = append(withheld, p)
 		} else {
 			recorded = append(recorded, p)
@@ -238,8 +239,9 @@ func isOfAPIObject(p health.Problem) bool {
 // unverified returns the problems of API objects that are in before but missing from now, which is the result
 // of an evaluation without the API. These problems are retained, because an outage does not end them.
 func unverified(before, now []health.Problem) []health.Problem {
+	present := keysOf(now)
 	return slices.DeleteFunc(slices.Clone(before), func(p health.Problem) bool {
-		return !isOfAPIObject(p) || contains(now, p)
+		return !isOfAPIObject(p) || present[p.Key()]
 	})
 }
 
@@ -247,16 +249,20 @@ func unverified(before, now []health.Problem) []health.Problem {
 // cannot read the annotations that silence them.
 func retainSilences(before, now []health.Problem) {
 	_, silenced := health.SplitSilenced(before)
+	wasSilenced := keysOf(silenced)
 	for i, p := range now {
-		if contains(silenced, p) {
+		if wasSilenced[p.Key()] {
 			now[i].Silenced = true
 		}
 	}
 }
 
-// contains reports whether one of problems has the key of p.
-func contains(problems []health.Problem, p health.Problem) bool {
-	return slices.ContainsFunc(problems, func(q health.Problem) bool { return q.Key() == p.Key() })
+func keysOf(problems []health.Problem) map[health.Key]bool {
+	keys := make(map[health.Key]bool, len(problems))
+	for _, p := range problems {
+		keys[p.Key()] = true
+	}
+	return keys
 }
 
 // unmeasured returns the inherited problems that this process cannot have found again yet, because
@@ -268,6 +274,7 @@ func unmeasured(inherited, now []health.Problem, running time.Duration) []health
 		measurement     = 90 * time.Second
 		forecast        = 12 * time.Minute
 	)
+	present := keysOf(now)
 	return slices.DeleteFunc(inherited, func(p health.Problem) bool {
 		var needs time.Duration
 		switch p.Code {
@@ -279,7 +286,7 @@ func unmeasured(inherited, now []health.Problem, running time.Duration) []health
 			needs = forecast
 		default:
 		}
-		return running >= needs || contains(now, p)
+		return running >= needs || present[p.Key()]
 	})
 }
 

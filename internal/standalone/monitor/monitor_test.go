@@ -170,7 +170,7 @@ func TestOutageEndsNoProblem(t *testing.T) {
 		defer n.stop()
 		close(n.ready)
 		n.have(time.Hour, health.Problem{Code: health.StatusIncomplete, Severity: health.Warning})
-		if got := n.Current(); len(got) != 2 || !contains(got, crash) || n.past() != "" {
+		if got := n.Current(); len(got) != 2 || !keysOf(got)[crash.Key()] || n.past() != "" {
 			t.Errorf("got %v and the past %q", got, n.past())
 		}
 	})
@@ -210,7 +210,7 @@ func TestProblemIsWithheldUntilItsAnnotationsAreRead(t *testing.T) {
 				defer n.stop()
 				close(n.ready)
 				n.have(maxWithheld-period, unread, incomplete)
-				if got := n.Problems(t.Context()); len(got) != 2 || !contains(got, unread) {
+				if got := n.Problems(t.Context()); len(got) != 2 || !keysOf(got)[unread.Key()] {
 					t.Errorf("during the outage: got %v, want the crash and the outage", got)
 				}
 				if health.Has(n.notification(), health.CrashLoop) {
