@@ -164,7 +164,7 @@ func (r reader) obsolete(ctx context.Context, all reservations, namespace string
 		owner, err := r.workload(ctx, old.Workload)
 		switch {
 		case err != nil:
-			return true
+			return old.Workload.IsValid()
 		case old.Workload.Namespace != namespace:
 			return owner.desired().replicas > 0
 		case written[old.Workload] == nil:

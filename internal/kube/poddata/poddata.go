@@ -104,10 +104,14 @@ func Written(namespace string, spec *corev1.PodSpec) []Location {
 // template, it has the volumes of the claim templates.
 func ReplicaSpec(set *appsv1.StatefulSet, replica int32) *corev1.PodSpec {
 	spec := set.Spec.Template.Spec
-	spec.Volumes = slices.Clone(spec.Volumes)
+	isTemplate := map[string]bool{}
+	for _, template := range set.Spec.VolumeClaimTemplates {
+		isTemplate[template.Name] = true
+	}
+	spec.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v corev1.Volume) bool { return isTemplate[v.Name] })
+
 	for _, template := range set.Spec.VolumeClaimTemplates {
 		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: template.Name + "-" + ReplicaName(set, replica)}
-		spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == template.Name })
 		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: template.Name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}})
 	}
 	return &spec

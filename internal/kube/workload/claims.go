@@ -1,10 +1,6 @@
 package workload
 
-import (
-	"slices"
-
-	v1 "k8s.io/api/core/v1"
-)
+import v1 "k8s.io/api/core/v1"
 
 // ClaimName returns the name of the PersistentVolumeClaim behind a volume of a pod, or "". The claim of a
 // generic ephemeral volume is named after the pod.
@@ -22,9 +18,11 @@ func ClaimName(pod *v1.Pod, v *v1.Volume) string {
 // Claims returns the names of a pod's claims, each once, in the order of its volumes.
 func Claims(pod *v1.Pod) []string {
 	var names []string
+	seen := map[string]bool{}
 	for i := range pod.Spec.Volumes {
 		name := ClaimName(pod, &pod.Spec.Volumes[i])
-		if name != "" && !slices.Contains(names, name) {
+		if name != "" && !seen[name] {
+			seen[name] = true
 			names = append(names, name)
 		}
 	}

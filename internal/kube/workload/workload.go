@@ -16,16 +16,27 @@ type Key struct{ Kind, Namespace, Name string }
 
 func (k Key) String() string { return k.Kind + " " + k.Namespace + "/" + k.Name }
 
+// IsValid reports whether an object of the API could have the key. The API accepts any text in an owner reference.
+func (k Key) IsValid() bool {
+	const maxKind, maxName = 63, 253
+	isPathSegment := !strings.ContainsAny(k.Name, "/%") && k.Name != "" && k.Name != "." && k.Name != ".."
+	return len(k.Kind) <= maxKind && len(k.Name) <= maxName && isPathSegment
+}
+
 // cronRun matches the name of a CronJob's Job, which ends with the scheduled time in minutes since 1970.
 var cronRun = regexp.MustCompile(`^(.+)-\d{8}$`)
 
-// Of returns the workload of a pod. A static pod, or a pod without a controller, is its own workload.
+// Of returns the workload of a pod. A static pod, or a pod without a controller that could exist, is its own workload.
 func Of(pod *v1.Pod) Key {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil || owner.Kind == "Node" {
-		return Key{"Pod", pod.Namespace, pod.Name}
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != "Node" {
+		if key := ofController(pod, owner); key.IsValid() {
+			return key
+		}
 	}
+	return Key{"Pod", pod.Namespace, pod.Name}
+}
 
+func ofController(pod *v1.Pod, owner *metav1.OwnerReference) Key {
 	switch owner.Kind {
 	case "ReplicaSet":
 		if name, ok := strings.CutSuffix(owner.Name, "-"+pod.Labels["pod-template-hash"]); ok {

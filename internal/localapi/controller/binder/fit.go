@@ -132,9 +132,9 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 	return nil
 }
 
-// maxResourceReasons limits the insufficient resources that are named. A pod can request tens of thousands, and the
+// maxReasons limits the resources, and the claims, that a pod's status names. A pod can have tens of thousands, and the
 // pods of all namespaces wait while each is described.
-const maxResourceReasons = 10
+const maxReasons = 10
 
 // resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
 // free.
@@ -162,7 +162,7 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
 	}
 
 	for _, name := range sortedNames(requests) {
-		if len(reasons) == maxResourceReasons {
+		if len(reasons) == maxReasons {
 			break
 		}
 		quantity := requests[name]

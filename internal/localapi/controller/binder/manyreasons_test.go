@@ -16,7 +16,19 @@ func TestInsufficientResourcesAreBounded(t *testing.T) {
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}}}}
 	node := &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{corev1.ResourcePods: apiresource.MustParse("10")}}}
 
-	if got := len(resourceReasons(pod, &snapshot{node: node})); got != maxResourceReasons {
-		t.Errorf("got %d reasons, want %d", got, maxResourceReasons)
+	if got := len(resourceReasons(pod, &snapshot{node: node})); got != maxReasons {
+		t.Errorf("got %d reasons, want %d", got, maxReasons)
+	}
+}
+
+func TestMissingClaimsAreBounded(t *testing.T) {
+	var pod corev1.Pod
+	for i := range 100 {
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: fmt.Sprint("c", i)}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{VolumeSource: source})
+	}
+
+	if reasons, _ := planClaims(&pod, &snapshot{}); len(reasons) != maxReasons {
+		t.Errorf("got %d reasons, want %d", len(reasons), maxReasons)
 	}
 }
