@@ -246,9 +246,10 @@ func (n Network) portRules(s *servicePort) portRules {
 	return p
 }
 
-// portChain names one of a port's chains with as much of a hash as fits into a chain's name.
+// portChain names one of a port's chains with as much of a hash as fits into a chain's name. That is few enough
+// bits to search for a Service name that collides, so the hash includes the UID, which no user can choose.
 func (n Network) portChain(s *servicePort, purpose string) chain {
-	return chain{"nat", s.hash(purpose)[:maxChainName-len(n.chainPrefix())]}
+	return chain{"nat", s.hash(purpose + string(s.uid))[:maxChainName-len(n.chainPrefix())]}
 }
 
 // balance returns rules that pick one of the endpoints with equal probability. With

@@ -16,6 +16,7 @@ import (
 // portInfo is what the change tracker stores for a port of a Service.
 type portInfo struct {
 	*proxy.BaseServicePortInfo
+	uid      types.UID
 	created  time.Time
 	selector map[string]string
 	// hostBalanced is whether the host acts as the Service's load balancer.
@@ -27,6 +28,7 @@ type portInfo struct {
 func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
 	return &portInfo{
 		BaseServicePortInfo: base,
+		uid:                 service.UID,
 		created:             service.CreationTimestamp.Time,
 		selector:            service.Spec.Selector,
 		hostBalanced:        c.isHostBalanced(service),
@@ -59,6 +61,7 @@ type exposure struct {
 // A servicePort is one port of a Service with its endpoints. It is immutable.
 type servicePort struct {
 	service   types.NamespacedName
+	uid       types.UID
 	name      string // namespace/name:port
 	created   time.Time
 	selector  map[string]string
@@ -81,7 +84,7 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	protocol := strings.ToLower(string(info.Protocol()))
 	port := uint16(info.Port())
 	s := &servicePort{
-		service: name.NamespacedName, name: name.String(), created: info.created, selector: info.selector,
+		service: name.NamespacedName, uid: info.uid, name: name.String(), created: info.created, selector: info.selector,
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
