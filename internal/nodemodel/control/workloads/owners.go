@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -51,7 +52,10 @@ func (o *Objects) Owners() Owners {
 // itself, which is of kind.
 func ownerOfKind(object metav1.Object, kind, ownerKind string) health.Object {
 	if controlledBy(object, ownerKind) {
-		return health.Object{Kind: ownerKind, Namespace: object.GetNamespace(), Name: metav1.GetControllerOfNoCopy(object).Name}
+		owner := workload.Key{Kind: ownerKind, Namespace: object.GetNamespace(), Name: metav1.GetControllerOfNoCopy(object).Name}
+		if owner.IsValid() {
+			return health.Object(owner)
+		}
 	}
 	return Ref(kind, object)
 }
@@ -67,8 +71,11 @@ func (o Owners) OfPod(pod *v1.Pod) health.Object {
 	if owner == nil || owner.Kind == "Node" { // a Node owns the mirror of a static pod
 		return Ref("Pod", pod)
 	}
-	if workload, ok := o[objectref.Resolve(pod, owner.UID)]; ok {
-		return workload
+	if known, ok := o[objectref.Resolve(pod, owner.UID)]; ok {
+		return known
+	}
+	if !(workload.Key{Kind: owner.Kind, Name: owner.Name}).IsValid() {
+		return Ref("Pod", pod)
 	}
 	// The controllers may be unreadable at the moment. The Deployment is then derived from the ReplicaSet's
 	// name, so that a problem goes on naming the same object.
