@@ -2,7 +2,10 @@ package serviceproxy
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+
+	v1 "k8s.io/api/core/v1"
 )
 
 func TestNameOfAServiceDoesNotDetermineItsChain(t *testing.T) {
@@ -22,5 +25,15 @@ func TestLargeSelectorIsNotRecordedWithEachPort(t *testing.T) {
 		if got := len(testNetwork.request(port, exposure{}).Labels); got != want {
 			t.Errorf("a selector of %d labels: got %d in the request, want %d", labels, got, want)
 		}
+	}
+}
+
+func TestRequestedAddressesAreBounded(t *testing.T) {
+	var service v1.Service
+	service.Annotations = map[string]string{"metallb.io/loadBalancerIPs": strings.Repeat("192.0.2.1,", 1000)}
+
+	p := testNetwork.parsePin(&service)
+	if len(p.addresses) != maxRequested || len(p.unusable) != 1 {
+		t.Errorf("got %d addresses and %d unusable entries, want %d and 1", len(p.addresses), len(p.unusable), maxRequested)
 	}
 }
