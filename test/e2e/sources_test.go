@@ -58,7 +58,7 @@ func TestSources(t *testing.T) {
 	n := startNode(t)
 	dir := filepath.Join(n.root, "manifests")
 	n.write("a.yaml", demoPod("a", "serve", ""))
-	n.write("word.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: word}\nstringData: {word: hidden}\n")
+	n.write("word.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: word}\nstringData: {word: s3cr3t-word}\n")
 	before := containers(n.running("a-edge-1"))
 
 	step(t, "all is good", func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestSources(t *testing.T) {
 		if err := containsAll(out, "KEEP", "Pod default/a", "Rejected:", "copy.yaml:", "argz", "1 object unchanged"); err != nil {
 			t.Error(err)
 		}
-		if strings.Contains(out, "hidden") {
+		if strings.Contains(out, "s3cr3t-word") {
 			t.Errorf("a secret is shown:\n%s", out)
 		}
 		if got := containers(n.running("a-edge-1")); got != before {
