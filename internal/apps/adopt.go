@@ -5,12 +5,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
-
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
@@ -18,28 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 )
-
-// editsFile is the state file of 0.4.0, which watched each file by itself.
-type editsFile struct {
-	Files map[string]fileEdit `json:"files"`
-	// Documents are the last good versions of the files.
-	Documents []manifest.Saved `json:"documents"`
-}
-
-// A fileEdit is an edit that 0.4.0 has applied, if it has a trial.
-type fileEdit struct {
-	Digest string `json:"digest"`
-	Trial  *struct {
-		Storage    string           `json:"storage"`
-		Started    bool             `json:"started"`
-		Failure    *rollout.Failure `json:"failure"`
-		RolledBack bool             `json:"rolledBack"`
-	} `json:"trial"`
-}
-
-func (c *Controller) editsPath() string { return filepath.Join(c.cfg.StateDir, "edits.json") }
 
 // An inheritance is what the node knows without records: after an upgrade, or the loss of its state file.
 type inheritance struct {
@@ -79,20 +54,7 @@ func (c *Controller) readInheritance(past *inheritance) (err error) {
 	if past.applied, err = applier.Accepted(c.cfg.AppliedFile, c.cfg.Parser); err != nil {
 		return err
 	}
-	file, err := keyring.LoadState[editsFile](c.editsPath(), 1)
-	if err != nil {
-		return err
-	}
-
-	for _, saved := range file.Documents {
-		d, err := c.cfg.Parser.Restore(saved.File, saved.Line, saved.Written)
-		if err != nil {
-			return err
-		}
-		past.good = append(past.good, d)
-	}
-	past.edits = file.Files
-	return nil
+	return c.readEdits(past)
 }
 
 // A legacy is the part of an inheritance that belongs to one application.
@@ -163,21 +125,8 @@ func (past inheritance) filesOf(a *application, in *input) legacy {
 		if edit.Trial == nil || edit.Trial.RolledBack {
 			l.good.Documents = append(l.good.Documents, d)
 		}
-		switch {
-		case edit.Trial == nil:
-		case edit.Trial.RolledBack && past.isUnedited(d.File, in):
-			l.rollback = &revision.Rollback{Source: a.desired.Digest(), Failure: edit.Trial.Failure}
-		case !edit.Trial.RolledBack && edit.Trial.Started && edit.Trial.Storage != "":
-			l.ran = "the new version may have changed the data in " + edit.Trial.Storage
-		}
 	}
-
-	for _, d := range past.good {
-		_, isKnown := rollout.Find(l.good.Documents, d.Key)
-		if trial := past.edits[d.File].Trial; trial != nil && !trial.RolledBack && !isKnown && past.ownerOf(d, in) == a.name {
-			l.good.Documents = append(l.good.Documents, d)
-		}
-	}
+	l.addEdits(a, past, in)
 	return l
 }
 
@@ -215,56 +164,4 @@ func (in *input) ownerOf(d manifest.Document) string {
 		}
 	}
 	return ""
-}
-
-// sourceOf returns the present documents of what 0.4.0 counted as one file. A kustomization that gathers
-// directories has been split since.
-func (past inheritance) sourceOf(file string, in *input) []manifest.Document {
-	var docs []manifest.Document
-	files := sets.New(file)
-	for _, app := range in.applications {
-		for _, d := range app.Documents {
-			if old, _ := rollout.Find(past.applied, d.Key); old.File == file {
-				files.Insert(d.File)
-			}
-		}
-		docs = append(docs, app.Documents...)
-	}
-	return slices.DeleteFunc(docs, func(d manifest.Document) bool { return !files.Has(d.File) || helmchart.IsDocument(d) })
-}
-
-// isUnedited reports whether a file still has the version that 0.4.0 applied last.
-func (past inheritance) isUnedited(file string, in *input) bool {
-	source := revision.Revision{Documents: past.sourceOf(file, in)}
-	return source.Digest() == past.edits[file].Digest
-}
-
-// ownerOf returns the application of an old document, or "". What an open edit renames belongs with its successor.
-func (past inheritance) ownerOf(d manifest.Document, in *input) string {
-	if _, open := past.edits[d.File]; open && in.owners[d.Key] == "" {
-		before := past.applied
-		if _, isApplied := rollout.Find(before, d.Key); !isApplied {
-			before = past.good
-		}
-		for _, added := range (rollout.Edit{Before: before, After: past.sourceOf(d.File, in)}).Added() {
-			if added.Key.Kind == d.Key.Kind {
-				return in.owners[added.Key]
-			}
-		}
-	}
-	return in.ownerOf(d)
-}
-
-// dropEdits removes the state file of 0.4.0 once none of its edits can be open. Until then, that release
-// needs the file if its programs are put back.
-func (c *Controller) dropEdits() error {
-	for _, a := range c.apps {
-		if a.Trial != nil || a.Rollback != nil || a.forward != nil {
-			return nil
-		}
-	}
-	if _, err := os.Lstat(c.editsPath()); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return os.Remove(c.editsPath())
 }

@@ -24,7 +24,7 @@
 //	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: records after an upgrade
 //	plan.go         a change and its progress; check.go repeats attempt.go, which calls package preflight
 //	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
-//	data.go         edits that take data from a workload; inherited.go: edits that were pending at an upgrade
+//	data.go         edits that take data from a workload
 //	first.go        the checks of a first revision; downloads.go, imagetracker.go: who waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the workloads, for package writers
 //	ports.go        reserved ports, and changes that swap ports
@@ -32,6 +32,7 @@
 //	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
+//	legacy.go       the state of earlier releases, and edits that were pending at an upgrade
 //
 // Run starts one goroutine for each running check, and up to two watches while a workload restarts on changes of
 // objects that are in no file.

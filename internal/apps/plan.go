@@ -47,7 +47,7 @@ type planRequest struct {
 	undoes bool
 	// wasGood is set if any good revision in the history had the same files; see [datacheck.History.Restores].
 	wasGood bool
-	// inherited is set if the edit was already waiting when the node was upgraded; see inherited.go.
+	// inherited is set if the edit was already waiting when the node was upgraded; see legacy.go.
 	inherited bool
 }
 

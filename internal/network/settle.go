@@ -4,9 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 )
 
 // settle determines the [state] for this start and closes s.settled. The writes that follow do not
@@ -56,25 +54,4 @@ func (s *Services) retry(ctx context.Context, step func() error) bool {
 			return false
 		}
 	}
-}
-
-func (s *Services) unpinned() serviceproxy.Pins {
-	if current := s.state.Load(); current != nil {
-		return current.Unpinned
-	}
-	return nil
-}
-
-// reportAccess warns an upgraded node until its operator has chosen who may reach the pods.
-func (s *Services) reportAccess() {
-	if s.cfg.Node.Network.Access(s.cfg.Instance).Restricted {
-		return
-	}
-	s.cfg.Status.SetProblems("pod network access", []health.Problem{{
-		Code:     health.PodNetworkOpen,
-		Severity: health.Warning,
-		Object:   health.Node(s.cfg.Node.NodeName),
-		Message:  "every host with a route to " + s.cfg.Instance.Subnet.String() + " reaches the pods, as before the upgrade to 0.3.0",
-		Hint:     "list the networks that need such access in network.allowedNetworks of the configuration file, or set it to [] for none",
-	}})
 }

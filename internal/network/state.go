@@ -24,10 +24,9 @@ const stateVersion = 1
 // only once the state differs from the zero value.
 type state struct {
 	Version int `json:"version"`
-	// IgnorePolicies and Unpinned are exemptions for an upgraded node. Version 0.2.0 stored NetworkPolicies
-	// and the requested addresses of LoadBalancers without applying them, and applying them now could cut
-	// running pods off. IgnorePolicies leaves all policies unenforced. Unpinned maps each LoadBalancer that
-	// is still served on all addresses to the addresses that it requests.
+	// IgnorePolicies and Unpinned are exemptions for an upgraded node; see [withExemptions].
+	// IgnorePolicies leaves all policies unenforced. Unpinned maps each LoadBalancer that is still served on all
+	// addresses to the addresses that it requests.
 	IgnorePolicies bool              `json:"ignorePolicies,omitempty"`
 	Unpinned       serviceproxy.Pins `json:"unpinned,omitempty"`
 	// LoadBalancersReleased is whether the host's addresses have been removed from the status of
@@ -68,44 +67,11 @@ func saveState(in *instance.Instance, s state) error {
 	return statefile.SaveIndented(statePath(in), s, 0o600)
 }
 
-// nextState returns the state for this start. Exemptions begin only at the first start after the upgrade, when
-// last is nil. An exemption ends permanently once it is not needed. If there are no exemptions, the API is
-// not queried.
+// nextState returns the state for this start. last is the result of [loadState].
 func nextState(ctx context.Context, client kubernetes.Interface, settings nodeconfig.Network, last *state) (state, error) {
-	isJustUpgraded := last == nil
-	wasReleased := !isJustUpgraded && last.LoadBalancersReleased
+	wasReleased := last != nil && last.LoadBalancersReleased
 	next := state{LoadBalancersReleased: wasReleased && !settings.ServesLoadBalancers()}
-
-	mayIgnorePolicies := isJustUpgraded || last.IgnorePolicies
-	isEnforcedBySetting := settings.EnforcePolicies != nil && *settings.EnforcePolicies
-	if mayIgnorePolicies && !isEnforcedBySetting {
-		policies, err := client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll).List(ctx, metav1.ListOptions{Limit: 1})
-		if err != nil {
-			return next, fmt.Errorf("list NetworkPolicies: %w", err)
-		}
-		next.IgnorePolicies = len(policies.Items) > 0
-	}
-
-	if !isJustUpgraded && len(last.Unpinned) == 0 {
-		return next, nil
-	}
-	services, err := client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return next, fmt.Errorf("list Services: %w", err)
-	}
-
-	next.Unpinned = serviceproxy.Pins{}
-	for _, service := range services.Items {
-		requested := loadbalancer.RequestedAddresses(&service)
-		if requested == "" || !loadbalancer.IsDefault(&service) {
-			continue
-		}
-		// A Service loses its exemption when it requests other addresses.
-		if isJustUpgraded || last.Unpinned[service.UID] == requested {
-			next.Unpinned[service.UID] = requested
-		}
-	}
-	return next, nil
+	return withExemptions(ctx, client, settings, last, next)
 }
 
 // releaseLoadBalancers clears the status that the Service proxy has written.

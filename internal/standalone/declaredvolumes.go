@@ -1,19 +1,16 @@
 package standalone
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // notableData is the size from which the files in an image's VOLUME are worth a warning.
@@ -32,42 +29,17 @@ func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod
 	return problems
 }
 
-// hiddenData returns a pod's VolumeHidden problem, or nil.
-func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
-	// Only a container that an earlier release has started can hide a volume.
-	if s.env.in.Defaults >= instance.DefaultsOf050 || pod.Spec.NodeName == "" {
-		return nil
-	}
-	s.kubelet.MeasureFiles(ctx, pod) // Just after an upgrade, the pod has no measurement yet.
-	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
-		if p, _ := declaredVolumeProblem(pod, volume); p.Code == health.VolumeHidden {
-			return &p
-		}
-	}
-	return nil
-}
-
 func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health.Problem, bool) {
 	containers := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers)
 	i := slices.IndexFunc(containers, func(c v1.Container) bool { return c.Name == volume.Container })
 	if i < 0 || volume.Inodes <= 1 {
 		return health.Problem{}, false
 	}
-	dir := volume.ContainerPath
-
-	// Only a container that an earlier release has started can be in this state.
-	if mount, _, ok := criconfig.PersistentParent(pod, &containers[i], dir); ok && volume.Hidden != "" {
-		return health.Problem{
-			Code:     health.VolumeHidden,
-			Severity: health.Error,
-			Field:    dir,
-			Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
-				"they are in no backup, and are erased when the container restarts", volume.Container, containers[i].VolumeMounts[mount].Name),
-			Hint: fmt.Sprintf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
-				shellword.Command("cp -aT --remove-destination", volume.HostPath, volume.Hidden)), // so that cp writes through no symlink there
-		}, true
+	if p, ok := hiddenVolumeProblem(pod, &containers[i], volume); ok {
+		return p, true
 	}
 
+	dir := volume.ContainerPath
 	contains := func(parent string) bool { return strings.HasPrefix(dir+"/", parent+"/") }
 	disposable := []string{"/run", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp"}
 	if !volume.Written || volume.Bytes < notableData || pod.Spec.RestartPolicy != v1.RestartPolicyAlways || slices.ContainsFunc(disposable, contains) {

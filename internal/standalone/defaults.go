@@ -27,7 +27,7 @@ func (e *environment) pinsImages() bool {
 	return ptr.Deref(e.cfg.PinImages, e.in.Defaults >= instance.DefaultsOf050)
 }
 
-// storesExtendedPodFields reports whether the API stores the fields of a pod that releases before 0.8.0 dropped. On an
+// storesExtendedPodFields reports whether the API stores the pod fields that extendedPodFields governs. On an
 // upgraded node, that would replace the pods whose manifests have them.
 func (e *environment) storesExtendedPodFields() bool {
 	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.DefaultsOf080)
@@ -42,27 +42,16 @@ func (e *environment) memoryModel() hoststats.MemoryModel {
 	return hoststats.WithoutCache
 }
 
-// ignoresMemAvailableByDefault reports whether the node ignores the kernel's estimate only because it was upgraded.
-func (e *environment) ignoresMemAvailableByDefault() bool {
-	return e.cfg.UseMemAvailable == nil && e.in.Defaults < instance.DefaultsOf060
-}
-
 // containerLimits returns the reader of the limits that a node in a container follows, or nil.
 func (e *environment) containerLimits() func() container.Limits {
 	switch {
 	case !ptr.Deref(e.cfg.FollowContainerLimits, e.in.Defaults >= instance.DefaultsOf040):
 		return nil
 	case e.ignoresContainerLimitsByDefault():
-		return container.ReadHardLimits // 0.4.0 found no others
+		return container.ReadHardLimits // the only limits that such a node has ever followed
 	default:
 		return container.ReadLimits
 	}
-}
-
-// ignoresContainerLimitsByDefault reports whether the node ignores any of its container's limits only because
-// it was upgraded, and not because the user chose so.
-func (e *environment) ignoresContainerLimitsByDefault() bool {
-	return e.cfg.FollowContainerLimits == nil && e.in.Defaults < instance.DefaultsOf050
 }
 
 // requiresSOPSMAC reports whether an encrypted file with a wrong MAC is rejected.

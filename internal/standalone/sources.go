@@ -59,9 +59,8 @@ type sources struct {
 	objects    *applier.Applier
 	events     *manifestevents.Recorder
 	writers    *writers.Arbiter
-	// charts installs the releases that HelmChart documents describe. It is nil on a node that already
-	// applied such documents to the API under 0.2.0. There, a controller that the user installed acts on
-	// the objects, and would uninstall their releases if the objects were pruned.
+	// charts installs the releases that HelmChart documents describe. It is nil on a node that applies
+	// such documents to the API; see [exceptCharts].
 	charts *helmchart.Controller
 
 	failedLogs  failedLogs
@@ -179,16 +178,6 @@ func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *ma
 			s.setRolloutProblems("chart rollouts", others)
 		},
 	})
-}
-
-// exceptCharts returns a check that accepts every HelmChart and HelmChartConfig.
-func exceptCharts(check func(manifest.Document) []manifest.Problem) func(manifest.Document) []manifest.Problem {
-	return func(d manifest.Document) []manifest.Problem {
-		if helmchart.IsDocument(d) {
-			return nil
-		}
-		return check(d)
-	}
 }
 
 // addReaders adds the components that read the sources.

@@ -220,12 +220,3 @@ func (c catalog) kindFor(resource schema.GroupResource) (schema.GroupKind, bool)
 	}
 	return schema.GroupKind{}, false
 }
-
-// AcceptsGroup reports whether an Applier's state file has a document of an API group.
-func AcceptsGroup(stateFile, group string) bool {
-	saved, _ := readState(stateFile) // Run reports the error
-	return slices.ContainsFunc(saved.Documents, func(sd savedDocument) bool {
-		d, err := sd.document()
-		return err == nil && d.Key.Group == group
-	})
-}

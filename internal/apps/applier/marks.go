@@ -22,8 +22,8 @@ import (
 type marks struct {
 	// store is the UID of the namespace kube-system, which cannot be deleted. It is nil before the first session.
 	store atomic.Pointer[types.UID]
-	// unmarked lists the objects that releases before 0.7.0 have applied, and that the first reconcile after the
-	// upgrade has not marked. The list is nil until that reconcile.
+	// unmarked lists the objects that the node has applied without a mark. The list is nil until
+	// [round.recordUnmarked] has run.
 	unmarked atomic.Pointer[[]types.UID]
 }
 
@@ -61,22 +61,4 @@ func (a *Applier) Mark(ctx context.Context, name types.NamespacedName) (string, 
 		return "", err
 	}
 	return a.marks.of(name.Namespace, name.Name), nil
-}
-
-// recordUnmarked records, once, the managed objects that have no mark and have not just got one: those that are
-// retained, frozen or about to be pruned. Any other object without a mark is a copy from an older backup.
-func (r *round) recordUnmarked() {
-	if r.accepted.unmarked != nil || len(r.unlisted) > 0 {
-		return
-	}
-	uids := []types.UID{}
-	for key, obj := range r.live {
-		_, isApplied := r.applied[key]
-		if !isApplied && !metav1.HasAnnotation(obj.ObjectMeta, MarkAnnotation) {
-			uids = append(uids, obj.UID)
-		}
-	}
-	slices.Sort(uids)
-	r.accepted.setUnmarked(uids)
-	r.marks.unmarked.Store(&uids)
 }

@@ -147,12 +147,6 @@ func readState(path string) (stateFile, error) {
 	return keyring.LoadState[stateFile](path, stateVersion)
 }
 
-// PredatesApplications reports whether an Applier's state file was last written by a release before 0.5.0.
-func PredatesApplications(path string) bool {
-	saved, err := readState(path)
-	return err == nil && !saved.Applications
-}
-
 // Accepted returns the documents in an Applier's state file: for each document
 // of the manifest directory, the last version that the API server accepted. The
 // error matches [fs.ErrNotExist] if no Applier has written the file.

@@ -2,18 +2,14 @@ package helmchart
 
 import (
 	"bytes"
-	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"regexp"
 
-	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 )
 
@@ -108,32 +104,4 @@ func addSecret(m *helmerror.Masker, secret map[string]any) {
 			m.Add(string(decoded))
 		}
 	}
-}
-
-// withoutOutput returns a failure that a release of Holdfast before 0.8.0 has recorded, without Helm's output.
-func (f failure) withoutOutput() failure {
-	message := helmerror.RemoveFromMessage(f.Message)
-	if message == f.Message {
-		message = helmerror.Removed
-	}
-	if applier.MentionsImmutable(f.Message) {
-		message += "; a field is immutable" // the removal of the release depends on this word
-	}
-	f.Message = message
-	f.Log.Tail = ""
-	f.Masked = true
-	return f
-}
-
-// rewriteUnmasked stores the failures from which [revisionOf] has removed Helm's output.
-func (c *Controller) rewriteUnmasked(ctx context.Context, histories map[types.NamespacedName]history) error {
-	var errs []error
-	for release, h := range histories {
-		for _, r := range h {
-			if r.storesUnmasked {
-				errs = append(errs, c.patchRevision(ctx, release.Namespace, r, nil, map[string]any{failureAnnotation: r.failure.encode()}))
-			}
-		}
-	}
-	return errors.Join(errs...)
 }

@@ -5,8 +5,7 @@
 // quote their input. A [Masker] therefore works in two ways. It cuts the quotations that it recognizes by their form,
 // which covers generated passwords too. It then replaces the secret values that it knows, wherever they are.
 //
-// Releases before 0.8.0 have stored errors unmasked, and the values of that time are unknown. stored.go removes
-// Helm's output from those messages altogether.
+// The functions in legacy.go remove Helm's output from the messages that were stored unmasked.
 package helmerror
 
 import (

@@ -31,7 +31,7 @@ type Request struct {
 
 	// First is set if the application has no applied revision yet, and so neither pods nor data to protect.
 	First bool
-	// Inherited is set if the edit was already waiting when the node was upgraded from 0.6.0 or earlier.
+	// Inherited is set if the edit was already waiting when the node was upgraded; see legacy.go.
 	Inherited bool
 	// Preview is set by "holdfast diff", which also wants [Findings.Warnings].
 	Preview bool

@@ -1,7 +1,6 @@
 package revision
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -69,13 +68,6 @@ func (s *Store) Locked() bool {
 	return err != nil
 }
 
-// Inherited returns the digests of the sources that an upgrade must not apply. known is false from the Load of a
-// file that 0.6.0 or an earlier release has written, until SetInherited.
-func (s *Store) Inherited() (digests []string, known bool) { return s.inherited, s.inherited != nil }
-
-// SetInherited sets the digests for the next Save.
-func (s *Store) SetInherited(digests []string) { s.inherited = append([]string{}, digests...) }
-
 // Load returns the records by name. A revision lacks the Secrets that cannot be decrypted, and no rollback
 // returns to it. The error for a missing file matches [fs.ErrNotExist].
 func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
@@ -141,12 +133,7 @@ func (r *Record) resolve(docs map[int]manifest.Document, parser *manifest.Parser
 	if r.Rollback != nil && r.Incomplete {
 		r.Rollback.RetryAt = time.Time{}
 	}
-	if r.Rollback != nil && r.ReturnedAt.IsZero() {
-		// 0.5.0 did not record the images that it rolled back.
-		if left := r.Numbered(r.Rollback.Number); left != nil {
-			r.RejectImages(left, cmp.Or(r.Fallback, r.Active))
-		}
-	}
+	r.rejectUnrecordedImages()
 	if r.Active, err = r.Active.Parsed(parser); err == nil && r.Fallback != nil {
 		r.Fallback, err = r.Fallback.Parsed(parser)
 	}

@@ -48,7 +48,7 @@
 //	facts.go          the input of the decision; podset.go: the pods that a workload asks for
 //	decide.go         both rules, as a pure function; waits.go: their messages
 //	reservations.go   the state file
-//	adoption.go       whether an upgraded node turns the one-writer rule on
+//	legacy.go         whether an upgraded node turns the one-writer rule on
 //	predict.go        the one-writer rule for manifests; warnings.go: for the pods that it has not stopped
 //
 // The package starts no goroutine.

@@ -52,28 +52,12 @@ func (v IgnoredVolume) Omission() claimdata.Omission {
 	return claimdata.Omission{Path: v.Path, Reason: v.cause()}
 }
 
-// Uncovered returns the paths inside a volume of a backup that a restore must leave unchanged. For a backup of a
-// release before 0.6.0, it derives them from the omissions in the index.
-func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) (paths []string) {
+// Uncovered returns the paths inside a volume of a backup that a restore must leave unchanged.
+func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) []string {
 	if v.Uncovered != nil {
 		return v.Uncovered
 	}
-	for _, o := range omitted {
-		isExcluded := strings.HasSuffix(o.Reason, excludedSuffix)
-		var path string
-		switch {
-		case o.Claim == v.Claim && o.IsMount():
-			path = o.Path
-		case o.Claim == v.Claim && isExcluded:
-			path = filepath.Join(v.Path, o.Path)
-		case isExcluded && o.Path == "":
-			path = o.Claim // It may be a host directory inside the volume.
-		}
-		if relative, ok := strings.CutPrefix(path, filepath.Clean(v.Path)+"/"); ok {
-			paths = append(paths, relative)
-		}
-	}
-	return paths
+	return uncoveredByOmissions(v, omitted)
 }
 
 // Protect adds the paths that are excluded now to those that a restore leaves unchanged. No backup has their

@@ -36,8 +36,8 @@ type Snapshot struct {
 	} `json:"summary"`
 }
 
-// firstTags returns the tags with which the snapshot was stored. For a snapshot of 0.4.0 or of another
-// program, it returns the present tags.
+// firstTags returns the tags with which the snapshot was stored. For a snapshot that does not record
+// them, such as one of another program, it returns the present tags.
 func (s Snapshot) firstTags() []string {
 	for _, pattern := range s.Excludes {
 		if tags, ok := strings.CutPrefix(pattern, tagsPattern); ok {

@@ -1,8 +1,6 @@
 package holdfastcmd
 
 import (
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
@@ -79,13 +77,6 @@ func addCommands(root *cobra.Command, g *global) {
 	)
 	root.SetHelpCommandGroupID(other)
 	root.SetCompletionCommandGroupID(other)
-}
-
-// formerly returns a command under the name that an earlier release has given it, hidden from the help.
-func formerly(name string, cmd *cobra.Command) *cobra.Command {
-	cmd.Use = name + strings.TrimPrefix(cmd.Use, cmd.Name())
-	cmd.Hidden = true
-	return cmd
 }
 
 func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {

@@ -38,9 +38,9 @@ const (
 // mark is the content of markFile.
 type mark struct {
 	Version int `json:"version"`
-	// AllStaticPodFiles is missing if Holdfast 0.7.0 or older has created the file; see [ReadsAllStaticPodFiles].
+	// AllStaticPodFiles is set in every new directory; see [ReadsAllStaticPodFiles].
 	AllStaticPodFiles bool `json:"allStaticPodFiles,omitempty"`
-	// WritableReadOnlyMany is missing if Holdfast 0.8.0 or older has created the file; see [WritesReadOnlyMany].
+	// WritableReadOnlyMany is set in every new directory; see [WritesReadOnlyMany].
 	WritableReadOnlyMany bool `json:"writableReadOnlyMany,omitempty"`
 }
 
@@ -57,14 +57,6 @@ func markOf(dir string) mark {
 	}
 	return m
 }
-
-// ReadsAllStaticPodFiles reports false for a directory that Holdfast 0.7.0 or older was the first to use. Those
-// releases read only manifests with an extension, so an operator may have disabled a pod by renaming its file.
-func ReadsAllStaticPodFiles(dir string) bool { return markOf(dir).AllStaticPodFiles }
-
-// WritesReadOnlyMany reports false for a directory that Holdfast 0.8.0 or older was the first to use. Those
-// releases made ReadOnlyMany volumes read-only, so their data may have no other protection from writes and fsGroup.
-func WritesReadOnlyMany(dir string) bool { return markOf(dir).WritableReadOnlyMany }
 
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
 // creates holdfast.lock and the versioned marker holdfast.json.

@@ -19,7 +19,7 @@ const SharingAnnotation = "holdfast.dev/shares-data"
 const SharingRemedy = `if the program can share its files, add the annotation ` + SharingAnnotation + `: "true" to the workload or its HelmChart`
 
 // DeclaresSharing reports whether the annotations of an object declare that its program can share its data.
-// Silencing the warning is how 0.6.0 spelled that.
+// Silencing the warning about shared data counts as such a declaration.
 func DeclaresSharing(annotations map[string]string) bool {
 	return annotations[SharingAnnotation] == "true" || strings.Contains(annotations[health.SilenceAnnotation], string(health.RolloutSharesData))
 }

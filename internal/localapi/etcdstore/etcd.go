@@ -134,7 +134,7 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	s.preallocate()
 	if len(server.Server.Alarms()) > 0 {
 		s.guard.alarm.Store(true)
-		// An alarm outlives the process, and 0.2.0 raised it at a lower size. The API cannot start
+		// An alarm outlives the process, even if the store is below its quota now. The API cannot start
 		// until the alarm is cleared. After a failure, maintenance retries.
 		client := s.Client()
 		defer func() { _ = client.Close() }() // returns only its own cancellation

@@ -102,19 +102,13 @@ func Open(cfg Config) (*Authority, error) {
 	a.cert = cert
 	a.key = key
 	a.pem = encode("CERTIFICATE", cert.Raw)
-	hasLimitedValidity := cert.NotBefore.After(earliest) || cert.NotAfter.Before(never)
-	if generated(cert) && hasLimitedValidity {
+	if isGeneratedWithExpiry(cert) {
 		if err := a.sign(key); err != nil {
 			return nil, err
 		}
 		return a, atomicfile.Write(a.CertFile(), a.pem, 0o644)
 	}
 	return a, nil
-}
-
-// generated reports whether this package created the CA, rather than the user.
-func generated(cert *x509.Certificate) bool {
-	return cert.Subject.String() == (pkix.Name{CommonName: authorityName}).String() && cert.CheckSignatureFrom(cert) == nil
 }
 
 // sign creates the CA's self-signed certificate.

@@ -39,27 +39,6 @@ func (a *Authority) TokenKeys() ([]crypto.Signer, error) {
 	return []crypto.Signer{current, previous}, err
 }
 
-// UseRSATokenKey replaces the ECDSA token key of a node from 0.2.0 or earlier by an RSA key. The old
-// key is retained to verify the tokens that it signed.
-func (a *Authority) UseRSATokenKey() error {
-	keys, err := a.TokenKeys()
-	if err != nil {
-		return err
-	}
-	if _, ok := keys[0].(*rsa.PrivateKey); ok {
-		return nil
-	}
-	data, err := os.ReadFile(a.path(tokenKeyFile))
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Write(a.path(previousTokenKeyFile), data, 0o600); err != nil {
-		return err
-	}
-	_, err = a.createTokenKey()
-	return err
-}
-
 func (a *Authority) createTokenKey() (crypto.Signer, error) {
 	key, err := rsa.GenerateKey(rand.Reader, tokenKeyBits)
 	if err != nil {

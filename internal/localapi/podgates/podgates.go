@@ -24,7 +24,7 @@ import (
 )
 
 // Set turns on the gates of the fields that Holdfast's kubelet implements. Unless extended is true, it omits
-// those that the setting extendedPodFields governs, which releases before 0.8.0 dropped.
+// those that the setting extendedPodFields governs.
 func Set(extended bool) error {
 	return utilfeature.DefaultMutableFeatureGate.SetFromMap(map[string]bool{
 		string(features.ContainerStopSignals):        true,

@@ -6,23 +6,15 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 	netutils "k8s.io/utils/net"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 )
 
-// pinnedAnnotation, if "true", restricts a Service to its requested addresses even if Config.Unpinned exempts
-// the Service.
-const pinnedAnnotation = "holdfast.dev/pinned"
-
 // isHostBalanced reports whether the host acts as a Service's load balancer.
 func (c Config) isHostBalanced(service *v1.Service) bool {
 	return !c.NoLoadBalancer && loadbalancer.IsDefault(service)
 }
-
-// Pins maps Services to the result of loadbalancer.RequestedAddresses.
-type Pins map[types.UID]string
 
 // A pin restricts a LoadBalancer to the addresses that it requests.
 type pin struct {
@@ -60,16 +52,6 @@ func (n Network) parsePin(service *v1.Service) pin {
 		}
 	}
 	return p
-}
-
-// isUnpinned reports whether Config.Unpinned exempts a Service from its requested addresses. The exemption
-// ends when the Service requests other addresses.
-func (c Config) isUnpinned(service *v1.Service) bool {
-	if c.Unpinned == nil || service.Annotations[pinnedAnnotation] == "true" {
-		return false
-	}
-	recorded, ok := c.Unpinned()[service.UID]
-	return ok && recorded == loadbalancer.RequestedAddresses(service)
 }
 
 // clients are the clients that a load balancer admits in one IP family. The zero value admits all.

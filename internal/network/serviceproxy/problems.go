@@ -9,9 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // problems returns the problems after a sync that ended with errSync.
@@ -97,18 +95,7 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 	}
 
 	if c.isUnpinned(service) {
-		hint := "the host lacks that address: remove it from the Service, or add it to an interface"
-		p := c.Network.parsePin(service)
-		hostHasAll := len(p.unusable) == 0 && len(without(p.addresses, host.addresses)) == 0
-		if hostHasAll {
-			annotate := shellword.Command("holdfast kubectl annotate").Flag("-n", service.Namespace).Arg("service", service.Name, pinnedAnnotation+"=true")
-			hint = "once clients use no other address, run " + annotate.Quoted()
-		}
-		problems = append(problems, health.Problem{
-			Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,
-			Message: fmt.Sprintf("served on all addresses, as before the upgrade to 0.3.0, although it requests %q", loadbalancer.RequestedAddresses(service)),
-			Hint:    hint,
-		})
+		problems = append(problems, c.unpinnedProblem(service, object, host))
 	}
 
 	var open []string

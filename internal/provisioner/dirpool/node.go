@@ -161,15 +161,6 @@ func (p Pool) Owner() string {
 	return m.Node
 }
 
-// hasUnkeptVolume reports whether the pool has a volume that no uninstallation has marked as Kept.
-func (p Pool) hasUnkeptVolume() bool {
-	names, _, _ := list(string(p)) // Read reports the error
-	return slices.ContainsFunc(names, func(name string) bool {
-		r, err := p.Record(name)
-		return err == nil && !r.Kept
-	})
-}
-
 // Register records that the pool, which it creates if necessary, is the node's and where it is now.
 // It overrides every objection of Check, and writes only the files that have changed.
 func (n Node) Register(p Pool) error {

@@ -25,10 +25,6 @@ func tenant(name string, r dirpool.Record) lifecycle.Tenant {
 	}
 }
 
-// isReleaseUnknown reports whether the record is from Holdfast 0.2.0, which did not record the deletion
-// of a claim.
-func isReleaseUnknown(r dirpool.Record) bool { return r.ClaimUID == "" && !r.Kept && !r.Released }
-
 // CheckPV returns nil if pv agrees with the record of the directory name. claim is the claim that
 // pv refers to, or nil.
 func CheckPV(node lifecycle.Node, pv *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, name string, r dirpool.Record) *lifecycle.StaleError {

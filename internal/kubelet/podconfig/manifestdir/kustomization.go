@@ -1,9 +1,6 @@
 package manifestdir
 
 import (
-	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"io/fs"
 	"maps"
@@ -12,8 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // kustomizeState is the part of the state file that concerns kustomizations.
@@ -67,13 +62,9 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 		return w.awaitKustomization(dir)
 	}
 	name := filepath.Join(dir, entries[i].Name())
-	if deferredSum, ok := w.kustomizations.Deferred[name]; ok {
-		sum := w.hash(name)
-		edited := sum != "" && sum != deferredSum
-		if !edited {
-			w.readDeferred(dir, name, entries, depth)
-			return true
-		}
+	if w.staysDeferred(name) {
+		w.readDeferred(dir, name, entries, depth)
+		return true
 	}
 
 	root, _ := filepath.Abs(filepath.Join(w.dir, dir)) // the build reports a path that does not resolve
@@ -136,29 +127,6 @@ func (w *walk) addBuild(b *build) {
 	}
 }
 
-// readDeferred reads the directory of a deferred kustomization one file at a time; see
-// [kustomizeState.Deferred]. It parses only the kinds that could already be running from it.
-func (w *walk) readDeferred(dir, name string, entries []fs.DirEntry, depth int) {
-	w.coreParser = w.parser.CoreKinds()
-	w.readEntries(dir, entries, depth)
-	w.coreParser = nil
-	w.files[name] = file{problems: []manifest.Problem{{
-		File: name, Reason: manifest.ReasonKustomize,
-		Message: "not built, because that would change objects that Holdfast 0.1.0 started from the files beside it",
-		Hint:    "edit this file (a comment is enough) to build it, after previewing with `holdfast diff` on an edited copy",
-	}}}
-}
-
-// hash returns the SHA-256 of a file, or "" if it is unreadable.
-func (s *scanner) hash(name string) string {
-	data, err := s.fsys.ReadRegular(filepath.Join(s.dir, name))
-	if err != nil {
-		return ""
-	}
-	sum := sha256.Sum256(data)
-	return hex.EncodeToString(sum[:])
-}
-
 // resolveBuilds adds the files of the builds to the scan, except for bases.
 func (w *walk) resolveBuilds() {
 	w.ignoreUnlisted()
@@ -206,49 +174,4 @@ func (f file) merge(other file) file {
 	}
 	f.documents = documents
 	return f
-}
-
-// deferKustomizations defers the builds that would change or remove documents
-// started by a release without kustomize, and the overlays of those builds. It
-// reports whether it deferred any.
-func (s *scanner) deferKustomizations(r scanResult) bool {
-	if s.kustomize == nil || s.kustomizations.Checked {
-		return false
-	}
-	changed := func(old manifest.Document) bool {
-		if InRevision(old.File) {
-			return false
-		}
-		for _, f := range r.files {
-			if slices.ContainsFunc(f.documents, func(d manifest.Document) bool { return bytes.Equal(d.Written, old.Written) }) {
-				return false
-			}
-		}
-		return true
-	}
-
-	deferred := map[string]string{}
-	for _, b := range r.builds {
-		changesRestored := slices.ContainsFunc(s.restored, func(d manifest.Document) bool {
-			fromPlainFile := within(b.dir, d.File) && !IsKustomization(d.File)
-			return fromPlainFile && changed(d)
-		})
-		if !changesRestored {
-			continue
-		}
-		for _, o := range r.builds {
-			if o == b || slices.Contains(o.bases, b.root) {
-				deferred[o.name] = s.hash(o.name)
-			}
-		}
-	}
-
-	// A subdirectory that cannot be read may hide more kustomizations.
-	s.kustomizations.Checked = !r.readError
-	if len(deferred) == 0 {
-		return false
-	}
-	maps.Copy(deferred, s.kustomizations.Deferred)
-	s.kustomizations.Deferred = deferred
-	return true
 }

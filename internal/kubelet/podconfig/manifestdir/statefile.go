@@ -30,21 +30,6 @@ type stateFile struct {
 	Duplicates []string `json:"duplicates,omitzero"`
 }
 
-// rejected returns the files that stay rejected after an upgrade, or that may.
-func (s stateFile) rejected() legacyedit.Rejected {
-	if s.Rejected != nil {
-		return s.Rejected
-	}
-	files := legacyedit.Rejected{}
-	for _, d := range s.Documents {
-		files.Suspect(d.File)
-	}
-	for _, f := range s.Invalid {
-		files.Suspect(f.File)
-	}
-	return files
-}
-
 // restore loads the documents that were active when the agent last ran. It only logs documents that
 // cannot be restored, because valid files provide them again. The only error it returns is
 // statefile.ErrNewer.

@@ -32,18 +32,6 @@ type stateFile struct {
 	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
 }
 
-// rejected names the response if it stays rejected after an upgrade, or may.
-func (s stateFile) rejected() legacyedit.Rejected {
-	if s.Rejected != nil {
-		return s.Rejected
-	}
-	responses := legacyedit.Rejected{}
-	if len(s.Documents) > 0 {
-		responses.Suspect(responseName)
-	}
-	return responses
-}
-
 type savedDocument struct {
 	manifest.Saved
 

@@ -3,7 +3,6 @@ package succession
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -67,8 +66,7 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 	return annotations
 }
 
-// orphanOf describes a pod that only the runtime knows. Sandboxes of 0.5.0 and earlier have no record. Such a
-// pod is assumed to be like successor if it is named after the same workload.
+// orphanOf describes a pod that only the runtime knows.
 func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writer {
 	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true, Started: true}
 	for _, sandbox := range status.Sandboxes {
@@ -76,12 +74,7 @@ func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writ
 			return w
 		}
 	}
-	if key := successor.Workload; !successor.Static && pod.Namespace == key.Namespace && strings.HasPrefix(pod.Name, key.Name+"-") {
-		w.Workload = key
-		w.Data = successor.Data
-		w.Static = pod.Source != staticpod.SourceAPI
-	}
-	return w
+	return unrecordedOrphan(w, pod, successor)
 }
 
 // hasLiveContainer reports whether a container runs or may be starting. A sandbox alone writes nothing.

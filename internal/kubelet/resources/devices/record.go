@@ -1,8 +1,6 @@
 package devices
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -88,8 +86,7 @@ func (a assignments) users(resource, id string) []types.UID {
 // maxRecord limits the size of the checkpoint, in bytes.
 const maxRecord = 64 << 20
 
-// A record is the content of the checkpoint. Its JSON keys are those of the format that Holdfast 0.1.0
-// and 0.2.0 wrote, which decode still reads.
+// A record is the content of the checkpoint. Its JSON keys are those of the data in an [envelope].
 type record struct {
 	Resources []string      `json:"resources"` // every resource that a plugin has served
 	Given     []grantRecord `json:"given"`
@@ -125,7 +122,7 @@ func encode(r record) ([]byte, error) {
 	return checkpoint.Encode(entries, r.Resources)
 }
 
-// decode parses a checkpoint in upstream's format, or in that of 0.1.0 and 0.2.0.
+// decode parses a checkpoint in upstream's format, or in an [envelope].
 func decode(content []byte) (r record, err error) {
 	var old envelope
 	if json.Unmarshal(content, &old) == nil && old.Version != 0 {
@@ -167,26 +164,6 @@ func decodeUpstream(content []byte) (record, error) {
 		})
 	}
 	return r, nil
-}
-
-// An envelope is the top level of a checkpoint of 0.1.0 or 0.2.0. Data is raw so that the checksum
-// covers its exact bytes.
-type envelope struct {
-	Version  int             `json:"version"`
-	Checksum string          `json:"checksum"` // SHA-256 of Data, in hexadecimal
-	Data     json.RawMessage `json:"data"`
-}
-
-func (e envelope) decode() (record, error) {
-	if e.Version != 1 {
-		return record{}, fmt.Errorf("unsupported format version %d", e.Version)
-	}
-	if sum := sha256.Sum256(e.Data); hex.EncodeToString(sum[:]) != e.Checksum {
-		return record{}, errors.New("checksum mismatch: the file is corrupt")
-	}
-	var r record
-	err := json.Unmarshal(e.Data, &r)
-	return r, err
 }
 
 // assignments returns the record's allocations.

@@ -16,6 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
+// Releases before 0.7.0 had no one-writer rule. This file decides whether a node that one of them has created adopts it.
+
 // The backoff of the decision whether an upgraded node adopts the one-writer rule.
 const minBackoff, maxBackoff = 250 * time.Millisecond, time.Minute
 

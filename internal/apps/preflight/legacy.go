@@ -14,6 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
+// This file checks the edits that were pending when the node was upgraded from 0.6.0 or earlier.
+
 // checkInherited holds an edit that was pending at an upgrade, if it changes what the earlier release checked.
 func (r *run) checkInherited(context.Context) error {
 	if !r.Inherited {

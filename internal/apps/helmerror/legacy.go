@@ -13,6 +13,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
+// Releases before 0.8.0 have stored errors unmasked, and the values of that time are unknown. This file removes
+// Helm's output from those messages altogether.
+
 // Removed stands for Helm's output in a message that an earlier release of Holdfast has stored.
 const Removed = "Helm's message was removed when Holdfast was upgraded, because it could contain secrets"
 

@@ -1,0 +1,30 @@
+package coverage
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// This file derives what the backups of earlier releases did not record.
+
+// uncoveredByOmissions is [Uncovered] for a backup of a release before 0.6.0, whose index has only the omissions.
+func uncoveredByOmissions(v *claimdata.Volume, omitted []claimdata.Omission) (paths []string) {
+	for _, o := range omitted {
+		isExcluded := strings.HasSuffix(o.Reason, excludedSuffix)
+		var path string
+		switch {
+		case o.Claim == v.Claim && o.IsMount():
+			path = o.Path
+		case o.Claim == v.Claim && isExcluded:
+			path = filepath.Join(v.Path, o.Path)
+		case isExcluded && o.Path == "":
+			path = o.Claim // It may be a host directory inside the volume.
+		}
+		if relative, ok := strings.CutPrefix(path, filepath.Clean(v.Path)+"/"); ok {
+			paths = append(paths, relative)
+		}
+	}
+	return paths
+}
