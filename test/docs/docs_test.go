@@ -338,14 +338,16 @@ func TestConfigurationIsComplete(t *testing.T) {
 	if fields < 5 {
 		t.Errorf("only %d fields were found", fields)
 	}
-	_, up, found := strings.Cut(all["docs/reference/cli.md"], "\n## holdfast up\n")
-	if !found {
-		t.Fatal("docs/reference/cli.md has no section on holdfast up")
-	}
-	up, _, _ = strings.Cut(up, "\n## ")
-	for _, match := range regexp.MustCompile("(?m)^\\| `.*(--[a-z-]+)").FindAllStringSubmatch(up, -1) {
-		if !strings.Contains(page, "`"+match[1]+"`") {
-			t.Errorf("docs/reference/configuration.md does not name the flag %s", match[1])
+	for _, title := range []string{"holdfast up", "Node flags"} {
+		_, section, found := strings.Cut(all["docs/reference/cli.md"], "\n## "+title+"\n")
+		if !found {
+			t.Fatalf("docs/reference/cli.md has no section %q", title)
+		}
+		section, _, _ = strings.Cut(section, "\n## ")
+		for _, match := range regexp.MustCompile("(?m)^\\| `[^`]*(--[a-z-]+)").FindAllStringSubmatch(section, -1) {
+			if !strings.Contains(page, "`"+match[1]+"`") {
+				t.Errorf("docs/reference/configuration.md does not name the flag %s", match[1])
+			}
 		}
 	}
 }

@@ -65,9 +65,16 @@ func TestPage(t *testing.T) {
 			row(r, "")
 		}
 	}
-	b.WriteString("\n## Fields accepted with a warning\n\n| field | flag | default | warning |\n|---|---|---|---|\n")
+	const noEffect = "has no effect: "
+	b.WriteString("\n## Fields accepted with a warning\n\n| field | flag | default | why it has no effect |\n|---|---|---|---|\n")
 	for _, r := range rules {
-		if r.warning != "" {
+		if reason, ok := strings.CutPrefix(r.warning, noEffect); ok {
+			row(r, " "+reason+" |")
+		}
+	}
+	b.WriteString("\n| field | flag | default | partial effect |\n|---|---|---|---|\n")
+	for _, r := range rules {
+		if r.warning != "" && !strings.HasPrefix(r.warning, noEffect) {
 			row(r, " "+r.warning+" |")
 		}
 	}
@@ -83,10 +90,15 @@ func TestPage(t *testing.T) {
 		row(r, " "+strings.ReplaceAll(rest, "|", `\|`)+" |")
 	}
 	b.WriteString("\n## Flags accepted with a warning\n\n| flag | why it has no effect |\n|---|---|\n")
-	for _, name := range slices.Sorted(maps.Keys(unusedFlags)) {
-		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, unusedFlags[name].reason)
-	}
 	code := func(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
+	byReason := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(unusedFlags)) {
+		reason := unusedFlags[name].reason
+		byReason[reason] = append(byReason[reason], "--"+name)
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		fmt.Fprintf(&b, "| %s | %s |\n", code(byReason[reason]), reason)
+	}
 	fmt.Fprintf(&b, pageGates, gatePullRecords, GateVolumeHealth, code(missingFeatures), code(removedGates))
 
 	path := filepath.Join("..", "..", "..", "docs", "reference", "kubelet-configuration.md")
