@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -49,7 +50,8 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Metrics:  e.Metrics,
 		Log:      e.logger("csi"),
 
-		VolumeCondition: e.CSIVolumeCondition,
+		ListedAsAttached: listedAsAttached(e),
+		VolumeCondition:  e.CSIVolumeCondition,
 	})
 	csiNode := csinode.New(csinode.Config{
 		Node:       e.NodeName,
@@ -110,6 +112,20 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 	objects.certificates.Subscribe(manager.Trigger)
 
 	return &volumeGroup{manager: manager, csi: csiHost, csiNode: csiNode, plugins: plugins}
+}
+
+// listedAsAttached returns the value of [csi.Config.ListedAsAttached].
+func listedAsAttached(e *env) func(v1.UniqueVolumeName) bool {
+	if !e.Joined {
+		return nil // The controller of the embedded API does not write volumesAttached.
+	}
+	return func(name v1.UniqueVolumeName) bool {
+		if e.nodeInfo.VolumeAttached(name) {
+			return true
+		}
+		e.nodeState.Trigger() // The next attempt need not wait for the periodic poll of the Node.
+		return false
+	}
 }
 
 // csiDriversUser takes the place of a pod UID. The object store watches objects on behalf of pods, and

@@ -73,6 +73,12 @@ func (i *Info) VolumeInUse(name v1.UniqueVolumeName) bool {
 	return node != nil && slices.Contains(node.Status.VolumesInUse, name)
 }
 
+// VolumeAttached reports whether the API's Node lists a volume in status.volumesAttached.
+func (i *Info) VolumeAttached(name v1.UniqueVolumeName) bool {
+	node := i.cfg.State.Node()
+	return node != nil && slices.ContainsFunc(node.Status.VolumesAttached, func(v v1.AttachedVolume) bool { return v.Name == name })
+}
+
 // Reference returns the Node's reference for events. The UID is the node's name, which is known before
 // registration, and which kubectl searches for too.
 func (i *Info) Reference() *v1.ObjectReference {

@@ -40,7 +40,7 @@ func TestCheckpointFallback(t *testing.T) {
 	node := func(origin string) *v1.Node {
 		return &v1.Node{
 			ObjectMeta: metav1.ObjectMeta{UID: types.UID(origin), Labels: map[string]string{"origin": origin}},
-			Status:     v1.NodeStatus{VolumesInUse: []v1.UniqueVolumeName{"data"}},
+			Status:     v1.NodeStatus{VolumesInUse: []v1.UniqueVolumeName{"data"}, VolumesAttached: []v1.AttachedVolume{{Name: "disk"}}},
 		}
 	}
 	state := &fakeState{}
@@ -52,8 +52,14 @@ func TestCheckpointFallback(t *testing.T) {
 	if uid, err := info.UID(t.Context()); !errors.Is(err, ErrNotRegistered) || info.VolumeInUse("data") {
 		t.Errorf("before registration: got UID %q, %v, volume in use %t; want neither", uid, err, info.VolumeInUse("data"))
 	}
+	if info.VolumeAttached("disk") {
+		t.Error("before registration: a volume counts as attached")
+	}
 
 	state.node = node("api")
+	if !info.VolumeAttached("disk") || info.VolumeAttached("data") {
+		t.Error("after registration: exactly the volumes in volumesAttached must count as attached")
+	}
 	if got := info.Labels()["origin"]; got != "api" {
 		t.Errorf("after registration: got labels of %q, want the API's", got)
 	}

@@ -61,6 +61,10 @@ type Config struct {
 	Unmap func(uid types.UID, id podvolumes.ID) error
 	// Changed is called when the result of Drivers changes. It must not block.
 	Changed func()
+	// ListedAsAttached, if not nil, reports whether the Node's status.volumesAttached lists a volume. The
+	// controller of a cluster removes a volume from that list before its last check of volumesInUse, so only a
+	// listed volume is safe from a detach that has been decided already. ListedAsAttached must not block.
+	ListedAsAttached func(v1.UniqueVolumeName) bool
 
 	Metrics prometheus.Registerer // optional
 

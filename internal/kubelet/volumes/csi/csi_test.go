@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -273,7 +274,18 @@ func TestAttach(t *testing.T) {
 	set(func() {
 		attachment.Status.AttachError = nil
 		attachment.Status.Attached, attachment.Status.AttachmentMetadata = true, map[string]string{"device": "/dev/sdz"}
+		attachment.DeletionTimestamp = new(metav1.Now())
 	})
+	wantWaiting("it is being deleted")
+	set(func() { attachment.DeletionTimestamp = nil })
+
+	// The controller has decided to detach the volume, but has not deleted the VolumeAttachment yet.
+	var listed v1.UniqueVolumeName
+	v.InUse = "kubernetes.io/csi/" + driverName + "^handle-of-pv"
+	w.listedAsAttached = func(name v1.UniqueVolumeName) bool { return name == listed }
+	w.restart()
+	wantWaiting("the Node's status does not list the volume as attached yet")
+	listed = v.InUse
 	w.setUp(v)
 	for _, c := range w.driver.Calls() {
 		if got := c.Request.(interface{ GetPublishContext() map[string]string }).GetPublishContext()["device"]; got != "/dev/sdz" {

@@ -67,7 +67,7 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 		return "", err
 	}
 
-	publishContext, err := h.publishContext(ctx, v, driverSettings)
+	publishContext, err := h.publishContext(ctx, v, driverSettings, done)
 	if err != nil {
 		return "", err
 	}
@@ -131,7 +131,7 @@ func (h *Host) lostMount(v *podvolumes.Volume) bool {
 
 // publishContext returns the publish context from the driver's controller, for a volume that requires
 // attachment. Until it is attached, the error matches podvolumes.ErrWaiting.
-func (h *Host) publishContext(ctx context.Context, v *podvolumes.Volume, driverSettings settings) (map[string]string, error) {
+func (h *Host) publishContext(ctx context.Context, v *podvolumes.Volume, driverSettings settings, republishing bool) (map[string]string, error) {
 	if v.CSI.Ephemeral || !driverSettings.attach {
 		return nil, nil
 	}
@@ -148,6 +148,9 @@ func (h *Host) publishContext(ctx context.Context, v *podvolumes.Volume, driverS
 	}
 	if err := checkAttached(attachment); err != nil {
 		return nil, wait(err)
+	}
+	if listed := h.cfg.ListedAsAttached; listed != nil && !republishing && !listed(v.InUse) {
+		return nil, wait(errors.New("the Node's status does not list the volume as attached yet"))
 	}
 	return attachment.Status.AttachmentMetadata, nil
 }

@@ -169,7 +169,11 @@ func TestHealth(t *testing.T) {
 			}
 		})
 	}
-	w := start(t, newer)
+	w := start(t, newer) // without the gate
+	w.driver.Ail(nil, entry(spec.VolumeHealthErrorType_DATA_LOSS, "", ""))
+	if usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv"))); err != nil || !cmp.Equal(usage.Abnormal, new("DataLoss")) {
+		t.Errorf("without the gate: got %+v, %v, want the condition DataLoss", usage, err)
+	}
 	w.driver.Fail("NodeGetVolumeHealth", 1, errTrouble)
 	if usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv"))); err != nil || usage.UsedBytes == nil || usage.Abnormal != nil {
 		t.Errorf("a driver that cannot tell loses the stats: %+v, %v", usage, err)

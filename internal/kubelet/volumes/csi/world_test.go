@@ -105,7 +105,9 @@ type world struct {
 	metrics  prometheus.Registerer
 	changed  int // number of calls of Config.Changed
 
-	volumeCondition bool // takes effect at the next restart
+	// These take effect at the next restart.
+	volumeCondition  bool
+	listedAsAttached func(v1.UniqueVolumeName) bool
 }
 
 // start creates a node with one driver that does not require attachment.
@@ -132,9 +134,9 @@ func (w *world) restart() {
 	w.t.Helper()
 	w.host = csi.New(csi.Config{
 		Dir: w.dir, Node: "n1", Objects: w.api, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Metrics: w.metrics,
-		VolumeCondition: w.volumeCondition,
-		Changed:         func() { w.changed++ },
-		Unmap:           volumeplugin.New(volumeplugin.Config{Dir: w.dir, Log: slog.New(slog.DiscardHandler)}).Unmap,
+		VolumeCondition: w.volumeCondition, ListedAsAttached: w.listedAsAttached,
+		Changed: func() { w.changed++ },
+		Unmap:   volumeplugin.New(volumeplugin.Config{Dir: w.dir, Log: slog.New(slog.DiscardHandler)}).Unmap,
 		SetGroup: func(_ context.Context, path string, v *podvolumes.Volume) error {
 			if w.groupErr != nil {
 				return w.groupErr
