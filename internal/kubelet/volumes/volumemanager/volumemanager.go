@@ -34,7 +34,8 @@ import (
 type mounter interface {
 	SetUp(ctx context.Context, v *podvolumes.Volume) (path string, err error)
 	TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error
-	// Mounted reports whether a volume is a mount point. It must not wait for a device or a server.
+	// Mounted reports whether a volume is a mount point, or a raw block volume still has its device. It must not
+	// wait for a device or a server.
 	Mounted(uid types.UID, id podvolumes.ID) bool
 }
 

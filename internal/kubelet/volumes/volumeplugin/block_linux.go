@@ -29,7 +29,7 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	defer func() { _ = dev.Close() }() // read-only use
 	if err := h.checkIdentity(ctx, v, dev.Path); err != nil {
 		if h.leadsToVolume(ctx, v, link) {
-			return nil // the pod's existing symlink still points at the right device
+			return h.rememberDevice(link) // the pod's existing symlink still points at the right device
 		}
 		return err
 	}
@@ -61,7 +61,33 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	}
 
 	tempLink := filepath.Join(filepath.Dir(ready), "device")
-	return atomicfile.Symlink(dev.Path, link, tempLink)
+	if err := atomicfile.Symlink(dev.Path, link, tempLink); err != nil {
+		return err
+	}
+	return h.rememberDevice(link)
+}
+
+// rememberDevice records the device node that a pod's symlink leads to.
+func (h *Host) rememberDevice(link string) error {
+	node, err := os.Stat(link)
+	if err != nil {
+		return err
+	}
+	h.deviceNodes.Store(link, node)
+	return nil
+}
+
+// hasSameDevice reports whether a pod's symlink still leads to the device node of its setup. No process has the
+// device open between two runs of a container, so the kernel can give the name of a disconnected disk to another
+// disk. That disk gets a new device node.
+func (h *Host) hasSameDevice(link string) bool {
+	value, _ := h.deviceNodes.Load(link)
+	before, ok := value.(fs.FileInfo)
+	if !ok {
+		return false
+	}
+	now, err := os.Stat(link)
+	return err == nil && os.SameFile(before, now)
 }
 
 // readOnlySuffix ends the ready marker of a read-only block volume.
@@ -73,7 +99,9 @@ func (h *Host) tearDownBlock(uid types.UID, id podvolumes.ID) error {
 	if err := h.Unmap(uid, id); err != nil {
 		return err
 	}
-	err := os.Remove(h.layout.Volume(uid, id))
+	link := h.layout.Volume(uid, id)
+	h.deviceNodes.Delete(link)
+	err := os.Remove(link)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

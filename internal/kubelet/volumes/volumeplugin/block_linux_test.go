@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -140,4 +141,41 @@ func TestBlockOfUpstream(t *testing.T) {
 	if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(mapDir) {
 		t.Errorf("left: %v", left)
 	}
+}
+
+// A disk that is connected again gets another name, and another disk can get its old name. The volume must
+// then be set up again before a container starts.
+func TestBlockWhoseNameIsReused(t *testing.T) {
+	stranger := testenv.LoopDevice(t, 1<<20)
+	h, device := newDiskHost(t, 1<<20)
+	dev := t.TempDir()
+	byID := filepath.Join(dev, "by-id")
+	connect := func(device, name string) {
+		t.Helper()
+		var stat unix.Stat_t
+		testkit.Must(t, unix.Stat(device, &stat))
+		testkit.Must(t, unix.Mknod(filepath.Join(dev, "new"), unix.S_IFBLK|0o600, int(stat.Rdev)))
+		testkit.Must(t, os.Rename(filepath.Join(dev, "new"), filepath.Join(dev, name)))
+	}
+	v := raw("pv-1", byID)
+	setUpAs := func(name string) {
+		t.Helper()
+		connect(device, name)
+		disktest.Link(t, name, byID)
+		link, err := setUpFor(t, h, uid, v)
+		testkit.Must(t, err)
+		if got, err := os.Readlink(link); filepath.Base(got) != name {
+			t.Errorf("the symlink leads to %q, %v, want %s", got, err, name)
+		}
+		if !h.Mounted(uid, v.ID) {
+			t.Errorf("the volume is not intact after its setup as %s", name)
+		}
+	}
+
+	setUpAs("sdb")
+	connect(stranger, "sdb")
+	if h.Mounted(uid, v.ID) {
+		t.Error("the volume counts as intact, although it leads to another disk")
+	}
+	setUpAs("sdc")
 }

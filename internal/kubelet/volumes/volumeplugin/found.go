@@ -94,8 +94,12 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 }
 
 // Mounted reports whether a volume is a mount point in its pod's directory. It does not access the
-// mounted filesystem, and an error of the check is no proof that the mount is gone.
+// mounted filesystem, and an error of the check is no proof that the mount is gone. A raw block volume
+// counts as mounted while it leads to the device that SetUp has found.
 func (h *Host) Mounted(uid types.UID, id podvolumes.ID) bool {
+	if id.Block {
+		return h.hasSameDevice(h.layout.Volume(uid, id))
+	}
 	isMount, err := mounted(h.layout.Volume(uid, id))
 	return isMount || err != nil && !errors.Is(err, fs.ErrNotExist)
 }

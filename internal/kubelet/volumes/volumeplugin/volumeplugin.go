@@ -25,6 +25,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -79,6 +80,7 @@ type Host struct {
 	mounter     mount.Interface
 	locks       locks
 	quotaChecks quotaChecks
+	deviceNodes sync.Map // the symlink of a raw block volume to the fs.FileInfo of its device; see hasSameDevice
 	disks       *diskprobe.Inventory
 	schedule    WalkScheduler // may be nil
 
