@@ -226,7 +226,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, err
 	}
 
-	out.ReadOnly = ForcesReadOnly(pv) || r.host.EnforceReadOnlyMany && isForReaders(pv)
+	out.ReadOnly = ForcesReadOnly(pv) || r.host.EnforceReadOnlyMany && IsForReaders(pv)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
 		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
@@ -281,11 +281,11 @@ func ForcesReadOnly(pv *v1.PersistentVolume) bool {
 		return pv.Spec.NFS.ReadOnly
 	}
 	isDiscovered := strings.HasPrefix(pv.Annotations[provisionedBy], wellknown.DiskProvisionerPrefix)
-	return isDiscovered && isForReaders(pv)
+	return isDiscovered && IsForReaders(pv)
 }
 
-// isForReaders reports whether ReadOnlyMany is the only access mode of a PersistentVolume.
-func isForReaders(pv *v1.PersistentVolume) bool {
+// IsForReaders reports whether ReadOnlyMany is the only access mode of a PersistentVolume.
+func IsForReaders(pv *v1.PersistentVolume) bool {
 	return slices.Equal(pv.Spec.AccessModes, []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany})
 }
 

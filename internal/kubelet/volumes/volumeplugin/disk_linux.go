@@ -94,7 +94,8 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		return "", err
 	}
 	options := slices.Clone(v.MountOptions)
-	if dev.ReadOnly {
+	// Other nodes may have mounted a ReadOnlyMany disk. A writable mount would check and modify its filesystem.
+	if dev.ReadOnly || v.ReadOnly && v.PV != nil && podvolumes.IsForReaders(v.PV) {
 		options = append(options, "ro")
 	}
 	if err := h.formatAndMount(ctx, dev.Path, target, plan, options); err != nil {

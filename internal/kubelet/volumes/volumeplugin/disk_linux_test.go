@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -127,6 +128,26 @@ func TestDisk(t *testing.T) {
 			if got := content(t, filepath.Join(path, "file")); got != "data" {
 				t.Errorf("after all: %q", got)
 			}
+		})
+	}
+}
+
+// The first pod reads only. The disk stays writable for later pods, unless it is for readers alone.
+func TestDiskOfAReader(t *testing.T) {
+	for mode, want := range map[v1.PersistentVolumeAccessMode]string{v1.ReadWriteOnce: "rw", v1.ReadOnlyMany: "ro"} {
+		t.Run(string(mode), func(t *testing.T) {
+			h, device := newDiskHost(t, 32<<20)
+			tool(t, "mkfs.ext4", "-q", device)
+			v := onDisk("pv-1", device)
+			v.ReadOnly = true
+			v.PV = &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{AccessModes: []v1.PersistentVolumeAccessMode{mode}}}
+			setUp(t, h, v)
+			on, err := topMountOn(h.layout.Disk(v.Dir))
+			testkit.Must(t, err)
+			if on == nil || !slices.Contains(on.SuperOptions, want) {
+				t.Errorf("got the mount %+v, want the option %s", on, want)
+			}
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 		})
 	}
 }
