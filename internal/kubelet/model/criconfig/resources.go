@@ -42,7 +42,7 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 	out := n.linuxResources(request, cpu, memory)
 	out.CpusetCpus = cpus.Of(c.Name).String()
 	out.OomScoreAdj = n.oomScore(pod, c)
-	out.HugepageLimits = hugepages(c.Resources.Limits)
+	out.HugepageLimits = hugepages(pod, c)
 	if n.CgroupV2 && !n.SingleProcessOOMKill {
 		// An OOM kill ends all processes of the container, so that none continues without its peers.
 		out.Unified = map[string]string{"memory.oom.group": "1"}
@@ -152,14 +152,17 @@ func spareRequest(pod *v1.Pod) int64 {
 	return spare / int64(len(pod.Spec.InitContainers)+len(pod.Spec.Containers))
 }
 
-// hugepages returns the limits of the page sizes that the container specifies.
-func hugepages(limits v1.ResourceList) []*runtimeapi.HugepageLimit {
+// hugepages returns a container's limit for each page size of its pod; the pod's cgroup allows no other size.
+// Without a limit of its own or of the pod, the container gets no pages. It could otherwise take those of another
+// container, which the kernel would then kill with SIGBUS.
+func hugepages(pod *v1.Pod, c *v1.Container) []*runtimeapi.HugepageLimit {
 	var out []*runtimeapi.HugepageLimit
-	for name, q := range limits {
+	for name := range resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{ExcludeOverhead: true}) {
 		size, ok := strings.CutPrefix(string(name), v1.ResourceHugePagesPrefix)
 		if !ok {
 			continue
 		}
+		q := limitOf(pod, c, name)
 		// The kernel writes 2MB where the API writes 2Mi.
 		out = append(out, &runtimeapi.HugepageLimit{PageSize: strings.TrimSuffix(size, "i") + "B", Limit: uint64(max(0, q.Value()))})
 	}
