@@ -37,6 +37,7 @@ func TestLenient(t *testing.T) {
 		},
 		"YAML named as JSON": {file: "a.json", text: head, image: "a"},
 		"a late merge key":   {file: "a.yaml", text: head + "    <<: {image: b}\n", image: "a"},
+		"a binary scalar":    {file: "a.yaml", text: head + "    workingDir: !!binary Lw==\n"},
 		"a private tag":      {file: "a.yaml", text: head + "    workingDir: !x /\n"},
 		"a wrong type":       {file: "a.yaml", text: head + "    tty: 1\n"},
 	} {

@@ -287,6 +287,8 @@ func TestFlags(t *testing.T) {
 		"seccomp":      {*k.SeccompDefault, true},
 		"labels":       {l.flags.NodeLabels, map[string]string{"a": "b", "c": "d"}},
 		"root":         {l.flags.RootDir, "/var/lib/kubelet"},
+		"anonymous":    {*k.Authentication.Anonymous.Enabled, false},
+		"open port":    {k.ReadOnlyPort, int32(0)},
 		"one warning":  {len(l.flags.Warnings()), 1},
 		"its own name": {strings.Contains(l.flags.Warnings()[0], "--housekeeping-interval"), true},
 	} {

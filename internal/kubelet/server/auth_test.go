@@ -98,6 +98,9 @@ func TestAPIDown(t *testing.T) {
 	if code, _ := r.get("/pods"); code != 401 {
 		t.Errorf("token that cannot be reviewed: %d, want 401", code)
 	}
+	if tokens, _ := r.api.received(); tokens != 1 {
+		t.Errorf("%d token reviews, want 1", tokens)
+	}
 	code, _, body := r.do(r.client(r.ca.issue("admin", x509.ExtKeyUsageClientAuth)), http.MethodGet, r.url+"/pods", "")
 	if code != 500 || !strings.HasPrefix(body, "Authorization error (user=admin, verb=get") {
 		t.Errorf("access that cannot be reviewed: %d %q, want 500", code, body)

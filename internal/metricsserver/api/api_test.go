@@ -326,6 +326,8 @@ func TestErrors(t *testing.T) {
 		{"GET", "/openapi/v3/apis/x/v1", "", 404, unknown},
 		{"GET", v1 + "/pods?watch=true", "", 405, `watch is not supported on resources of kind "pods.metrics.k8s.io"`},
 		{"GET", v1 + "/nodes?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan", "", 405, "watch is not supported"},
+		{"GET", v1 + "/pods?watch=true", "application/cbor", 405, "watch is not supported"},
+		{"GET", "/nothing", "", 404, unknown},
 		{"POST", v1 + "/nodes", "", 405, method},
 		{"DELETE", v1 + "/namespaces/a/pods/web", "", 405, method},
 		{"PUT", v1, "", 405, method},

@@ -125,6 +125,9 @@ func TestInvalid(t *testing.T) {
 	for want, data := range map[string]map[string]string{
 		"fast.mountDir: an absolute path":    {"storageClassMap": "fast: {hostDir: /a}"},
 		`unknown key "hostPath"`:             {"storageClassMap": "fast: {hostPath: /a, mountDir: /a}"},
+		"fast.hostDir: an absolute path":     {"storageClassMap": "fast: {hostDir: a, mountDir: /a}"},
+		"Fast Disks":                         {"storageClassMap": "Fast Disks: {hostDir: /a, mountDir: /a}"},
+		`fast.accessMode: "Write"`:           classWith("accessMode: Write"),
 		"line 2":                             {"storageClassMap": "fast:\n\thostDir: /a"},
 		"minResyncPeriod":                    {"minResyncPeriod": "often"},
 		"maxConcurrentCleanings":             {"maxConcurrentCleanings": "-1"},

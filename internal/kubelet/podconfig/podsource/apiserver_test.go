@@ -193,6 +193,9 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/api/v1/pods" || q.Get("fieldSelector") != "spec.nodeName=n1" {
 		s.t.Errorf("unexpected request %s", r.URL)
 	}
+	if question == "list" && q.Get("resourceVersion") == "0" {
+		s.t.Errorf("the request %s accepts a stale list", r.URL)
+	}
 	s.mu.Lock()
 	s.requested = append(s.requested, question)
 	cut := s.cut

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
@@ -111,6 +112,19 @@ func TestNoPreemptionOnWrongNode(t *testing.T) {
 	preemption, rejection := AdmitOrPreempt(n, p, []*v1.Pod{sized(t, "a burst 1 1Gi")})
 	if preemption != nil || rejection == nil || rejection.Reason != "NodeAffinity" {
 		t.Errorf("got %v, %v", preemption, rejection)
+	}
+}
+
+func TestYoungerPodIsPreempted(t *testing.T) {
+	n := Node{Node: &v1.Node{}}
+	n.Node.Status.Allocatable = requests("cpu", "2", "memory", "4Gi", "pods", "10")
+	for _, younger := range []int{0, 1} {
+		others := []*v1.Pod{sized(t, "a burst 1 64Mi"), sized(t, "b burst 1 64Mi")}
+		others[younger].CreationTimestamp.Time = time.Unix(1, 0)
+		got, _ := AdmitOrPreempt(n, sized(t, "p burst 1 64Mi static"), others)
+		if len(got.Victims) != 1 || got.Victims[0].Name != others[younger].Name {
+			t.Errorf("got the victims %v, want only %s", got.Victims, others[younger].Name)
+		}
 	}
 }
 

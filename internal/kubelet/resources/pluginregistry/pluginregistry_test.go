@@ -150,10 +150,12 @@ func TestSubdirectories(t *testing.T) {
 		t.Fatalf("got %v, %v; want the hidden socket", sockets, err)
 	}
 	testkit.Must(t, os.Symlink(sockets[0], filepath.Join(w.dir, "link")))
+	inHiddenDir := newDriver(t, "private")
+	inHiddenDir.Announce(t, filepath.Join(w.dir, ".dir"))
 	last := newDriver(t, "last")
 	last.Announce(t, w.dir)
 	w.handler.want(t, "register last csi.sock 1.0.0")
-	if calls := hidden.Calls(); len(calls) > 0 {
+	if calls := append(hidden.Calls(), inHiddenDir.Calls()...); len(calls) > 0 {
 		t.Errorf("a hidden socket was queried: %v", calls)
 	}
 	// A socket may be seen before its driver listens, which is a problem until it does.
