@@ -97,6 +97,9 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
 		custom("HoldfastHelmRevisions", func() (admission.Interface, error) { return &helmRevisionsPlugin{}, nil }),
+		custom("HoldfastEntryLimit", func() (admission.Interface, error) {
+			return &entryLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
+		}),
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
 		{validatingwebhook.PluginName, validatingwebhook.Register, "validatingwebhookconfigurations.admissionregistration.k8s.io"},
 		{resourcequota.PluginName, resourcequota.Register, "resourcequotas"},

@@ -7,8 +7,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/admission/initializer"
-	"k8s.io/apiserver/pkg/authorization/authorizer"
 	core "k8s.io/kubernetes/pkg/apis/core"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
@@ -22,27 +20,13 @@ var errManagedRevision = errors.New("only an administrator may change the Helm r
 // revision as an administrator, although Helm stores it in a namespace where other users may write Secrets.
 //
 // Those users cannot change or delete the revisions of a HelmChart, and every other revision that they write gets
-// [helmrecord.UntrustedLabel]. An administrator is a user who may do everything, like the node's own controllers.
-type helmRevisionsPlugin struct {
-	authorizer authorizer.UnconditionalAuthorizer
-}
+// [helmrecord.UntrustedLabel].
+type helmRevisionsPlugin struct{ administrators }
 
 var (
-	_ admission.MutationInterface              = (*helmRevisionsPlugin)(nil)
-	_ admission.ValidationInterface            = (*helmRevisionsPlugin)(nil)
-	_ initializer.WantsUnconditionalAuthorizer = (*helmRevisionsPlugin)(nil)
+	_ admission.MutationInterface   = (*helmRevisionsPlugin)(nil)
+	_ admission.ValidationInterface = (*helmRevisionsPlugin)(nil)
 )
-
-func (p *helmRevisionsPlugin) SetUnconditionalAuthorizer(a authorizer.UnconditionalAuthorizer) {
-	p.authorizer = a
-}
-
-func (p *helmRevisionsPlugin) ValidateInitialization() error {
-	if p.authorizer == nil {
-		return errors.New("missing authorizer")
-	}
-	return nil
-}
 
 func (*helmRevisionsPlugin) Handles(op admission.Operation) bool { return op != admission.Connect }
 
@@ -75,10 +59,4 @@ func (p *helmRevisionsPlugin) Validate(ctx context.Context, a admission.Attribut
 		return nil
 	}
 	return apierrors.NewForbidden(a.GetResource().GroupResource(), old.Name, errManagedRevision)
-}
-
-func (p *helmRevisionsPlugin) isAdministrator(ctx context.Context, a admission.Attributes) bool {
-	everything := authorizer.AttributesRecord{User: a.GetUserInfo(), Verb: "*", APIGroup: "*", Resource: "*", ResourceRequest: true}
-	decision, _, _ := p.authorizer.Authorize(ctx, everything) // RBAC's errors are about missing roles, which allow nothing
-	return decision == authorizer.DecisionAllow
 }

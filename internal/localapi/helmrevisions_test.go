@@ -10,29 +10,39 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	corev1ac "k8s.io/client-go/applyconfigurations/core/v1"
+	"k8s.io/client-go/kubernetes"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
+// limitedClient creates a namespace, and returns the client of a user who may do everything in it.
+func limitedClient(t *testing.T, s *Server, namespace string) kubernetes.Interface {
+	t.Helper()
+	client := clientFor(t, s.AdminConfig())
+	newNamespace(t, client, namespace)
+	_, err := client.RbacV1().RoleBindings(namespace).Create(t.Context(), &rbacv1.RoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: "everything"},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: "cluster-admin"},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: namespace, Name: "default"}},
+	}, metav1.CreateOptions{})
+	testkit.Must(t, err)
+
+	limited := clientFor(t, tokenConfig(s, requestToken(t, client, namespace, authenticationv1.TokenRequestSpec{})))
+	testkit.Until(t, "the role binding", func() bool {
+		_, err := limited.CoreV1().Secrets(namespace).List(t.Context(), metav1.ListOptions{})
+		return err == nil
+	})
+	return limited
+}
+
 func testHelmRevisions(t *testing.T, s *Server) {
 	const namespace = "helm-revisions"
 	ctx := t.Context()
 	client := clientFor(t, s.AdminConfig())
-	newNamespace(t, client, namespace)
-	_, err := client.RbacV1().RoleBindings(namespace).Create(ctx, &rbacv1.RoleBinding{
-		ObjectMeta: metav1.ObjectMeta{Name: "everything"},
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: "cluster-admin"}, // in this namespace only
-		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: namespace, Name: "default"}},
-	}, metav1.CreateOptions{})
-	testkit.Must(t, err)
 	admin := client.CoreV1().Secrets(namespace)
-	limited := clientFor(t, tokenConfig(s, requestToken(t, client, namespace, authenticationv1.TokenRequestSpec{}))).CoreV1().Secrets(namespace)
-	testkit.Until(t, "the role binding", func() bool {
-		_, err := limited.List(ctx, metav1.ListOptions{})
-		return err == nil
-	})
+	limited := limitedClient(t, s, namespace).CoreV1().Secrets(namespace)
 
 	type labels = map[string]string
 	create := func(as corev1client.SecretInterface, name string, l labels) (*corev1.Secret, error) {

@@ -138,6 +138,7 @@ func TestAPI(t *testing.T) {
 		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
 		{"helm revisions", testHelmRevisions},
+		{"entry limit", testEntryLimit},
 		{"privileged", testPrivileged},
 		{"binding", testBinding},
 		{"runtime classes", testRuntimeClasses},
