@@ -125,16 +125,10 @@ func (snap *snapshot) hasLabel(label string) bool {
 
 // matches reports whether a term of owner selects other.
 func (snap *snapshot) matches(t corev1.PodAffinityTerm, owner, other *corev1.Pod) bool {
-	selector, err := metav1.LabelSelectorAsSelector(t.LabelSelector)
-	if err != nil || !selector.Matches(labels.Set(other.Labels)) {
-		return false
+	selectors := snap.parsedSelectors()
+	inNamespaces := other.Namespace == owner.Namespace
+	if len(t.Namespaces) > 0 || t.NamespaceSelector != nil {
+		inNamespaces = slices.Contains(t.Namespaces, other.Namespace) || selectors.selects(t.NamespaceSelector, snap.namespaces[other.Namespace])
 	}
-	if len(t.Namespaces) == 0 && t.NamespaceSelector == nil {
-		return other.Namespace == owner.Namespace
-	}
-	if slices.Contains(t.Namespaces, other.Namespace) {
-		return true
-	}
-	namespaces, err := metav1.LabelSelectorAsSelector(t.NamespaceSelector)
-	return err == nil && namespaces.Matches(snap.namespaces[other.Namespace])
+	return inNamespaces && selectors.selects(t.LabelSelector, other.Labels)
 }

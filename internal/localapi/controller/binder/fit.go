@@ -47,6 +47,8 @@ type snapshot struct {
 	shares workload.Shares
 	// vacancies reserve resources against the pods of other workloads.
 	vacancies []*corev1.Pod
+
+	selectors selectors // see parsedSelectors
 }
 
 // wakeBy requests another reconciliation no later than deadline.
@@ -61,6 +63,7 @@ func (snap *snapshot) wakeBy(deadline time.Time) {
 func (snap *snapshot) withPods(pods []*corev1.Pod) *snapshot {
 	trial := *snap
 	trial.pods = pods
+	trial.selectors = snap.parsedSelectors()
 	trial.volumes = slices.Clone(snap.volumes)
 	return &trial
 }

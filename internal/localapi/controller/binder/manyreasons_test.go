@@ -2,10 +2,13 @@ package binder
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 func TestInsufficientResourcesAreBounded(t *testing.T) {
@@ -30,5 +33,23 @@ func TestMissingClaimsAreBounded(t *testing.T) {
 
 	if reasons, _ := planClaims(&pod, &snapshot{}); len(reasons) != maxReasons {
 		t.Errorf("got %d reasons, want %d", len(reasons), maxReasons)
+	}
+}
+
+func TestTermsAreParsedOnce(t *testing.T) {
+	const terms, pods = 100, 30
+	var anti corev1.PodAntiAffinity
+	for i := range terms {
+		anti.RequiredDuringSchedulingIgnoredDuringExecution = append(anti.RequiredDuringSchedulingIgnoredDuringExecution, corev1.PodAffinityTerm{
+			TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": fmt.Sprint(i)}},
+		})
+	}
+	preemptor := &corev1.Pod{Spec: corev1.PodSpec{Priority: ptr.To[int32](1), Affinity: &corev1.Affinity{PodAntiAffinity: &anti}}}
+	node := testNode(func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelHostname: "node"} })
+	running := slices.Repeat([]*corev1.Pod{{}}, pods)
+
+	allocations := testing.AllocsPerRun(1, func() { selectVictims(preemptor, &snapshot{node: node, pods: running}, nil) })
+	if allocations > 10*terms*pods {
+		t.Errorf("got %v allocations for %d terms and %d pods", allocations, terms, pods)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 )
 
 // preemptionHelps reports whether pod would fit without all the pods that it may preempt.
@@ -35,7 +34,7 @@ func selectVictims(pod *corev1.Pod, snap *snapshot, budgets []policyv1.PodDisrup
 		switch {
 		case candidate.DeletionTimestamp != nil:
 			terminating = append(terminating, candidate)
-		case chargeBudgets(candidate, budgets, allowed):
+		case snap.chargeBudgets(candidate, budgets, allowed):
 			unprotected = append(unprotected, candidate)
 		default:
 			protected = append(protected, candidate)
@@ -93,12 +92,11 @@ func compareStart(a, b *metav1.Time) int {
 
 // chargeBudgets counts the pod's disruption in allowed, which has an entry for each budget, and
 // reports whether all budgets permit it.
-func chargeBudgets(pod *corev1.Pod, budgets []policyv1.PodDisruptionBudget, allowed []int32) bool {
+func (snap *snapshot) chargeBudgets(pod *corev1.Pod, budgets []policyv1.PodDisruptionBudget, allowed []int32) bool {
 	permitted := true
 	for i := range budgets {
 		budget := &budgets[i]
-		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
-		coversPod := err == nil && budget.Namespace == pod.Namespace && selector.Matches(labels.Set(pod.Labels))
+		coversPod := budget.Namespace == pod.Namespace && snap.parsedSelectors().selects(budget.Spec.Selector, pod.Labels)
 		if !coversPod {
 			continue
 		}
