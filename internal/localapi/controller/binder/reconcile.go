@@ -64,7 +64,7 @@ func (b *Binder) reconcile(ctx context.Context) error {
 	b.places.restore(kept)
 	b.places.update(snap.pods, func(key workload.Key) bool { return terminating.Has(key) || kept.Count(key) > 0 }, b.preempted, time.Now())
 	if len(pending) > 0 {
-		b.places.reserve(snap, pending, func(key workload.Key) int { return b.desiredPods(ctx, key, kept) })
+		b.places.reserve(snap, pending, b.mayReserve(ctx, kept), func(key workload.Key) int { return b.desiredPods(ctx, key, kept) })
 	}
 	sortFairly(pending, snap.shares)
 

@@ -86,14 +86,14 @@ func isVictim(pod *corev1.Pod) bool {
 
 // reserve sets the snapshot's vacancies. A workload has no more of them than it needs for its desired pods. If it
 // desires none, a pending pod may succeed it, as after a rename.
-func (p places) reserve(snap *snapshot, pending []*corev1.Pod, desiredPods func(workload.Key) int) {
+func (p places) reserve(snap *snapshot, pending []*corev1.Pod, mayReserve func(workload.Key) bool, desiredPods func(workload.Key) int) {
 	desired, reserved := map[workload.Key]int{}, map[workload.Key]int{}
 	for _, uid := range slices.Sorted(maps.Keys(p)) {
 		last := p[uid]
-		if !last.isVacant() {
+		key := workload.Of(last.pod)
+		if !last.isVacant() || !mayReserve(key) {
 			continue
 		}
-		key := workload.Of(last.pod)
 		if _, known := desired[key]; !known {
 			desired[key] = desiredPods(key)
 		}
@@ -139,6 +139,24 @@ func (snap *snapshot) vacanciesAgainst(pod *corev1.Pod) []*corev1.Pod {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(snap.vacancies), func(v *corev1.Pod) bool { return priority(v) < priority(pod) })
+}
+
+// mayReserve returns a function that reports whether a workload's vacancies count. In a namespace with a
+// ResourceQuota, only kept places do. A quota does not count vacancies, so its namespace could otherwise reserve the
+// whole node by creating and deleting pods. Quotas are needed too rarely to be watched.
+func (b *Binder) mayReserve(ctx context.Context, kept workload.Places) func(workload.Key) bool {
+	hasQuota := map[string]bool{}
+	return func(key workload.Key) bool {
+		if kept.Count(key) > 0 {
+			return true
+		}
+		if _, known := hasQuota[key.Namespace]; !known {
+			// After an error the vacancy counts, until the next reconciliation asks again.
+			quotas, err := b.client.CoreV1().ResourceQuotas(key.Namespace).List(ctx, metav1.ListOptions{Limit: 1})
+			hasQuota[key.Namespace] = err == nil && len(quotas.Items) > 0
+		}
+		return !hasQuota[key.Namespace]
+	}
 }
 
 // desiredPods returns how many pods a workload asks for, or 1 if that is unknown. One that keeps places asks for

@@ -87,6 +87,7 @@ func TestVacancy(t *testing.T) {
 
 	for name, tt := range map[string]struct {
 		replicas      int32 // negative if the workload is deleted
+		hasQuota      bool
 		before, after pods
 		wait          time.Duration
 		want          []string
@@ -102,6 +103,7 @@ func TestVacancy(t *testing.T) {
 		"it is deleted":        {replicas: -1, before: db, after: extra, want: []string{"extra0"}},
 		"it is renamed":        {replicas: -1, before: writing(onNode("db", 1)), after: slices.Concat(extra, writing(waiting("sql", 2)[1:])), want: []string{"sql1"}},
 		"it was preempted":     {replicas: 2, before: pods{db[0], victim}, after: slices.Concat(db[:1], extra), want: []string{"extra0"}},
+		"a quota":              {replicas: 2, hasQuota: true, before: db, after: extra, want: []string{"extra0"}},
 		"a higher priority":    {replicas: 2, before: db, after: pods{important}, want: []string{"extra0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,6 +113,9 @@ func TestVacancy(t *testing.T) {
 					owners = append(owners, &appsv1.ReplicaSet{
 						ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db"}, Spec: appsv1.ReplicaSetSpec{Replicas: &tt.replicas},
 					})
+				}
+				if tt.hasQuota {
+					owners = append(owners, &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "quota"}})
 				}
 				s := newStepper(t, owners...)
 				s.step(t, tt.before)
