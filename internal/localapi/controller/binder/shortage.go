@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/component-helpers/resource"
+	podsecurity "k8s.io/pod-security-admission/api"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -21,16 +22,21 @@ const maxHolders = 3
 // shortages returns, for each resource that is insufficient for a pod, the numbers and who has the rest.
 func shortages(pod *corev1.Pod, snap *snapshot, reasons unschedulable.Reasons) string {
 	others := slices.Concat(snap.pods, snap.nominated, snap.vacanciesAgainst(pod))
+	// A limited user can read the pod's status, and must not learn the workloads of other namespaces from it.
+	level := snap.namespaces[pod.Namespace][podsecurity.EnforceLevelLabel]
+	isLimited := level != "" && level != string(podsecurity.LevelPrivileged)
+	mayName := func(key workload.Key) bool { return !isLimited || key.Namespace == pod.Namespace }
+
 	var all []string
 	for _, r := range reasons {
 		if r.Cause == unschedulable.Insufficient {
-			all = append(all, shortage(corev1.ResourceName(r.Subject), pod, others, snap.node))
+			all = append(all, shortage(corev1.ResourceName(r.Subject), pod, others, snap.node, mayName))
 		}
 	}
 	return strings.Join(all, "; ")
 }
 
-func shortage(name corev1.ResourceName, pod *corev1.Pod, others []*corev1.Pod, node *corev1.Node) string {
+func shortage(name corev1.ResourceName, pod *corev1.Pod, others []*corev1.Pod, node *corev1.Node, mayName func(workload.Key) bool) string {
 	total := node.Status.Allocatable[name]
 	free := total.DeepCopy()
 	held := map[workload.Key]*apiresource.Quantity{}
@@ -52,8 +58,8 @@ func shortage(name corev1.ResourceName, pod *corev1.Pod, others []*corev1.Pod, n
 		return cmp.Or(held[b].Cmp(*held[a]), cmp.Compare(a.String(), b.String()))
 	})
 	var rest apiresource.Quantity
-	for i, key := range holders {
-		if i < maxHolders {
+	for _, key := range holders {
+		if named := len(clauses) - 1; named < maxHolders && mayName(key) {
 			clauses = append(clauses, fmt.Sprintf("%s has %s", key, held[key]))
 		} else {
 			rest.Add(*held[key])
