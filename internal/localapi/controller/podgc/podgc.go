@@ -173,8 +173,9 @@ func replaced(pods []*corev1.Pod, limit int) []*corev1.Pod {
 	return obsolete
 }
 
-// surplus returns the terminated pods to delete so that at most limit remain: evicted pods
-// first, then the oldest.
+// surplus returns the terminated pods to delete so that at most limit remain. Each comes from the
+// namespace that has the most, so that no namespace displaces the few pods of another. Within a
+// namespace, evicted pods go first, then the oldest.
 func surplus(pods []*corev1.Pod, limit int) []*corev1.Pod {
 	candidates := collectable(pods)
 	if len(candidates) <= limit {
@@ -189,6 +190,14 @@ func surplus(pods []*corev1.Pod, limit int) []*corev1.Pod {
 		}
 		return 1
 	})
+
+	// A pod's depth is the number of its namespace's pods that go after it.
+	depth, counts := map[*corev1.Pod]int{}, map[string]int{}
+	for _, pod := range slices.Backward(candidates) {
+		depth[pod] = counts[pod.Namespace]
+		counts[pod.Namespace]++
+	}
+	slices.SortStableFunc(candidates, func(p, q *corev1.Pod) int { return depth[q] - depth[p] })
 	return candidates[:len(candidates)-limit]
 }
 

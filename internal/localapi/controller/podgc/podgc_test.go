@@ -59,6 +59,15 @@ func TestSurplus(t *testing.T) {
 	}
 }
 
+func TestSurplusComesFromTheFullestNamespace(t *testing.T) {
+	oldest := testPod("oldest", 9, corev1.PodFailed)
+	oldest.Namespace = "other"
+	pods := []*corev1.Pod{oldest, testPod("a", 3, corev1.PodFailed), testPod("b", 2, corev1.PodFailed), testPod("c", 1, corev1.PodFailed)}
+	if diff := cmp.Diff([]string{"a", "b"}, names(surplus(pods, 2))); diff != "" {
+		t.Errorf("-want +got\n%s", diff)
+	}
+}
+
 // A pod is deleted once its node was missing in two consecutive collections.
 func TestOrphans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
