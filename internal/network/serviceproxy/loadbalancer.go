@@ -2,7 +2,6 @@ package serviceproxy
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -78,6 +77,7 @@ func sourceRanges(service *v1.Service) []string {
 func (n Network) clients(service *v1.Service) clients {
 	written := sourceRanges(service)
 	c := clients{restricted: len(written) > 0}
+	seen := map[netip.Prefix]bool{}
 	for _, text := range written {
 		_, network, err := netutils.ParseCIDRSloppy(strings.TrimSpace(text))
 		if err != nil {
@@ -88,11 +88,12 @@ func (n Network) clients(service *v1.Service) clients {
 		mappingBits := size - addr.BitLen() // 96 for IPv4 mapped into IPv6, otherwise 0
 		r := netip.PrefixFrom(addr, ones-mappingBits)
 		switch {
-		case addr.Is6() != n.isIPv6() || slices.Contains(c.ranges, r):
+		case addr.Is6() != n.isIPv6() || seen[r]:
 			// The range is of the other family, or a duplicate.
 		case r.Bits() == 0:
 			return clients{} // The range admits every client.
 		default:
+			seen[r] = true
 			c.ranges = append(c.ranges, r)
 		}
 	}

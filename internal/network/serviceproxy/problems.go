@@ -3,7 +3,6 @@ package serviceproxy
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -32,8 +31,10 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		})
 	}
 
+	reported := map[health.Problem]bool{}
 	for _, c := range s.conflicts {
-		if p := c.problem(); !slices.Contains(problems, p) {
+		if p := c.problem(); !reported[p] {
+			reported[p] = true
 			problems = append(problems, p)
 		}
 	}
