@@ -6,6 +6,7 @@ package workload
 import (
 	"regexp"
 	"strings"
+	"unicode"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,11 +17,18 @@ type Key struct{ Kind, Namespace, Name string }
 
 func (k Key) String() string { return k.Kind + " " + k.Namespace + "/" + k.Name }
 
-// IsValid reports whether an object of the API could have the key. The API accepts any text in an owner reference.
+// IsValid reports whether a workload in the API could have the key. The API accepts any text in an owner reference.
 func (k Key) IsValid() bool {
 	const maxKind, maxName = 63, 253
-	isPathSegment := !strings.ContainsAny(k.Name, "/%") && k.Name != "" && k.Name != "." && k.Name != ".."
-	return len(k.Kind) <= maxKind && len(k.Name) <= maxName && isPathSegment
+	return isName(k.Kind, maxKind) && isName(k.Name, maxName)
+}
+
+// isName reports whether text has only the letters, digits, dots and dashes of a DNS name.
+func isName(text string, maxLength int) bool {
+	isForeign := func(r rune) bool {
+		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '.' && r != '-'
+	}
+	return text != "" && text[0] != '.' && len(text) <= maxLength && !strings.ContainsFunc(text, isForeign)
 }
 
 // cronRun matches the name of a CronJob's Job, which ends with the scheduled time in minutes since 1970.

@@ -15,6 +15,10 @@ func TestOf(t *testing.T) {
 		{"ReplicaSet", "web-5d4f", "", "ReplicaSet ns/web-5d4f"},
 		{"Job", "db-dump-29971234", "", "CronJob ns/db-dump"},
 		{"Job", "migrate-2", "", "Job ns/migrate-2"},
+		{"Cluster", "db.v2", "", "Cluster ns/db.v2"},
+		{"Cluster", `a, run "b c", d`, "", "Pod ns/p"},
+		{`run "b c"`, "db", "", "Pod ns/p"},
+		{"Cluster", "..", "", "Pod ns/p"},
 	} {
 		pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{
 			Namespace: "ns", Name: "p", Labels: map[string]string{"pod-template-hash": test.hash},
