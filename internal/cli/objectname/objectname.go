@@ -176,7 +176,8 @@ func (x *Index) find(arg, namespace string) []health.Object {
 			inScope.Insert(o)
 		}
 	}
-	if ofKind.Len() > 0 {
+	// An owner reference can invent any other kind, such as the name of somebody else's application.
+	if inScope.Len() == 0 || ofKind.Len() > 0 && isBuiltIn(qualifier) {
 		return ofKind.UnsortedList()
 	}
 	return inScope.UnsortedList()
@@ -250,11 +251,23 @@ func (x *Index) alternatives(objects []health.Object) string {
 // Of returns the argument KIND/NAME for an object.
 func Of(o health.Object) string { return strings.ToLower(o.Kind) + "/" + o.Name }
 
+// shortKinds has the built-in kinds, with kubectl's abbreviations.
+var shortKinds = map[string]string{
+	"Pod": "po", "Deployment": "deploy", "StatefulSet": "sts", "DaemonSet": "ds", "ReplicaSet": "rs", "ReplicationController": "rc",
+	"Job": "job", "CronJob": "cj", "Application": "app",
+}
+
 // isKind reports whether text names a kind as it does for kubectl.
 func isKind(text, kind string) bool {
-	short := map[string]string{
-		"Pod": "po", "Deployment": "deploy", "StatefulSet": "sts", "DaemonSet": "ds", "ReplicaSet": "rs", "ReplicationController": "rc", "CronJob": "cj",
-		"Application": "app",
+	return strings.EqualFold(text, kind) || strings.EqualFold(text, kind+"s") || text == shortKinds[kind]
+}
+
+// isBuiltIn reports whether text names a built-in kind.
+func isBuiltIn(text string) bool {
+	for kind := range shortKinds {
+		if isKind(text, kind) {
+			return true
+		}
 	}
-	return strings.EqualFold(text, kind) || strings.EqualFold(text, kind+"s") || text == short[kind]
+	return false
 }

@@ -17,7 +17,7 @@ func testIndex() *Index {
 			{Namespace: "tools", Name: "dns-n1"},
 			{Namespace: "sites", Name: "redis-x", Workload: health.ParseObject("Deployment sites/redis")},
 		},
-		Workloads: []control.Workload{{Kind: "Deployment", Namespace: "lab", Name: "manual"}},
+		Workloads: []control.Workload{{Kind: "Deployment", Namespace: "lab", Name: "manual"}, {Kind: "Lab", Namespace: "tenant", Name: "tool"}, {Kind: "Deployment", Namespace: "lab", Name: "tool"}},
 	}
 	for _, line := range []string{"blog sites/redis sites/db", "dns", "proxy", "secrets", "shop default/shop data/db", "wiki default/pages"} {
 		words := strings.Fields(line)
@@ -52,6 +52,8 @@ func TestResolve(t *testing.T) {
 		"redis -n sites":            "Deployment sites/redis",
 		"deployment/redis -n sites": "Deployment sites/redis",
 		"blog/db":                   "Deployment sites/db",
+		"lab/tool":                  "Deployment lab/tool",
+		"lab/tool -n tenant":        "Lab tenant/tool",
 		"data/db":                   "Deployment data/db",
 		"db":                        `"db" is ambiguous: write blog/db or shop/db`,
 		"blog -n data":              `"blog": no such application, workload or pod in namespace data`,
