@@ -2,6 +2,7 @@ package rules
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -208,13 +209,14 @@ func TestCustomResources(t *testing.T) {
 }
 
 func TestClaimDeletedUnderAPod(t *testing.T) {
-	claim := object("v1", "PersistentVolumeClaim", "data", "finalizers: [x], deletionTimestamp: "+at("11:59"), "spec: {volumeName: pv}")
+	claim := object("v1", "PersistentVolumeClaim", "data", "finalizers: [x], deletionTimestamp: "+at("11:59"), "spec: {volumeName: pv}, status: {phase: Bound}")
 	user := func(meta string) string {
 		return object("v1", "Pod", "db", meta, "spec: {nodeName: n1, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {"+ready+"}")
 	}
 	expect(t, input(t, claim, user(owned("Cluster", "db"))), "warning ClaimDeleting PersistentVolumeClaim ns/data: "+
 		"the claim is being deleted: as soon as pod db stops, its data is deleted, unless the volume's reclaim policy is Retain")
 	expect(t, input(t, claim, user("finalizers: [x], deletionTimestamp: "+at("12:00"))))
+	expect(t, input(t, strings.Replace(claim, "Bound", "Pending", 1), user(owned("Cluster", "db")))) // it can name any volume
 
 	in := input(t, claim, user(owned("StatefulSet", "db")))
 	set := health.Object{Kind: "StatefulSet", Namespace: "ns", Name: "db"}

@@ -78,7 +78,7 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		pod := users[object]
 		deleted := claim.DeletionTimestamp
-		if pod == nil || deleted == nil || claim.Spec.VolumeName == "" {
+		if pod == nil || deleted == nil || claim.Status.Phase != v1.ClaimBound {
 			continue
 		}
 		if e.Now.Sub(deleted.Time) < applyGrace {

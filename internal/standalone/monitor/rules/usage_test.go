@@ -78,13 +78,15 @@ func TestFullClaimIsEnlargedOnlyIfThatHelps(t *testing.T) {
 	}
 }
 
-func TestSharedFilesystemIsOneProblem(t *testing.T) {
+func TestSharedFilesystemIsOneProblemPerNamespace(t *testing.T) {
 	in := input(t)
-	for _, name := range []string{"a", "b"} {
-		text := "{metadata: {namespace: ns, name: " + name + "}, " + sizes(1, 0, 100) + ", limitedBy: filesystem, mounts: [{nodeName: n1}]}"
+	for _, claim := range []string{"ns, name: a", "ns, name: b", "other, name: c"} {
+		text := "{metadata: {namespace: " + claim + "}, " + sizes(1, 0, 100) + ", limitedBy: filesystem, mounts: [{nodeName: n1}]}"
 		in.Volumes = append(in.Volumes, *decode[v1alpha1.VolumeMetrics](t, text))
 	}
-	expect(t, in, "error VolumeFull PersistentVolumeClaim ns/a: the filesystem that the volume shares has only 0 left")
+	expect(t, in,
+		"error VolumeFull PersistentVolumeClaim ns/a: the filesystem that the volume shares has only 0 left",
+		"error VolumeFull PersistentVolumeClaim other/c: the filesystem that the volume shares has only 0 left")
 }
 
 func TestPodUsage(t *testing.T) {

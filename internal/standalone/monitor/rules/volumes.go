@@ -63,7 +63,7 @@ func (s space) shortage() (_ health.Problem, found bool) {
 }
 
 // volumeProblems reports claims that are full, will be, or have outgrown their size. A filesystem
-// that several claims share is reported once. The node's own filesystem is left to diskProblems.
+// that several claims share is reported once in each namespace. The node's own filesystem is left to diskProblems.
 func (e *evaluation) volumeProblems() []health.Problem {
 	sizes := map[health.Object]int64{}
 	for _, claim := range e.Claims {
@@ -71,8 +71,9 @@ func (e *evaluation) volumeProblems() []health.Problem {
 	}
 	// A filesystem is recognized by its node and its total number of inodes.
 	type filesystem struct {
-		node   string
-		inodes int64
+		namespace string // A claim of another namespace must not be able to silence the problem.
+		node      string
+		inodes    int64
 	}
 	seen := sets.New[filesystem]()
 	var problems []health.Problem
@@ -90,7 +91,7 @@ func (e *evaluation) volumeProblems() []health.Problem {
 			p = overSize(*v.UsedBytes, size)
 			found = true
 		} else if found && v.LimitedBy == v1alpha1.SharedFilesystem && len(v.Mounts) > 0 {
-			shared := filesystem{v.Mounts[0].NodeName, ptr.Deref(v.Inodes, 0)}
+			shared := filesystem{v.Namespace, v.Mounts[0].NodeName, ptr.Deref(v.Inodes, 0)}
 			found = !seen.Has(shared)
 			seen.Insert(shared)
 		}
