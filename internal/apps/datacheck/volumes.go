@@ -129,8 +129,10 @@ func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentV
 func (s *volumeView) bind(volumes map[string]*v1.PersistentVolume, defaultClass *string) {
 	sorted := slices.SortedFunc(maps.Values(volumes), func(a, b *v1.PersistentVolume) int { return cmp.Compare(a.Name, b.Name) })
 	taken := map[string]*v1.PersistentVolume{}
-	for _, claim := range s.claims {
-		taken[claim.Spec.VolumeName] = nil
+	for name, claim := range s.claims {
+		if !isReservedForOther(volumes[claim.Spec.VolumeName], name) {
+			taken[claim.Spec.VolumeName] = nil
+		}
 	}
 
 	for _, name := range slices.SortedFunc(maps.Keys(s.claims), func(a, b types.NamespacedName) int { return cmp.Compare(a.String(), b.String()) }) {
@@ -144,10 +146,15 @@ func (s *volumeView) bind(volumes map[string]*v1.PersistentVolume, defaultClass 
 				taken[volume.Name] = volume
 			}
 		}
-		if volume := volumes[claim.Spec.VolumeName]; volume != nil {
+		if volume := volumes[claim.Spec.VolumeName]; volume != nil && !isReservedForOther(volume, name) {
 			s.dirs.Add(name, volume)
 		}
 	}
+}
+
+// isReservedForOther reports whether a volume, which may be nil, is for a claim of another namespace. Any claim can name it.
+func isReservedForOther(volume *v1.PersistentVolume, claim types.NamespacedName) bool {
+	return volume != nil && volume.Spec.ClaimRef != nil && volume.Spec.ClaimRef.Namespace != claim.Namespace
 }
 
 // isBound reports false for a location in a claim that is missing or has no volume yet.
