@@ -60,10 +60,11 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 			note = " (that sets the files in the new volume aside; to keep them, finish your own copy between the stop and the start)"
 		}
 
-		found, err := s.containerLinks(ctx, e, l)
+		exposed := s.exposedPaths(e, l)
+		found, err := s.linksAmong(ctx, exposed)
 		links.Insert(found...)
 
-		next := s.copyCommands(ctx, l.source(), l.target())
+		next := s.copyCommands(ctx, l.source(), l.target(), exposed)
 		isKnown = isKnown && err == nil && len(next) > 0 && l.isCertain(losses)
 		commands = append(commands, filter(next, func(command shellword.Line) bool { return !slices.Contains(commands, command) })...)
 	}
@@ -166,7 +167,8 @@ func (l loss) isCertain(all []loss) bool {
 
 // copyCommands returns the commands that make one location an exact copy of another, or none. An earlier copy is
 // set aside, because it may have files that the program has deleted since, such as a journal that it would replay.
-func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location) []shellword.Line {
+// exposed is the result of [volumeView.exposedPaths].
+func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location, exposed []string) []shellword.Line {
 	source, hasSource := s.dirs.Resolve(from).HostPath()
 	target, hasTarget := s.dirs.Resolve(to).HostPath()
 	oldClaim, oldPart, isFromClaim := from.Claim()
@@ -181,7 +183,7 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	case old == absent:
 		return nil
 	case hasSource && hasTarget && !overwritesClaim:
-		return copyOnHost(source, target, old, isStale)
+		return unlessLinks(exposed, copyOnHost(source, target, old, isStale)...)
 	case !isToClaim, hasTarget && !overwritesClaim:
 		return nil
 	case isFromClaim && oldPart == newPart:
@@ -196,7 +198,7 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	if overwritesClaim {
 		command = command.Flag("--overwrite") // which moves the earlier copy to the trash
 	}
-	return append(s.createClaim(ctx, newClaim), command)
+	return append(s.createClaim(ctx, newClaim), unlessLinks(exposed, command)...)
 }
 
 // partialSuffix names the directory for the files of an earlier copy.

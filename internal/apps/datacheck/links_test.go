@@ -2,12 +2,18 @@ package datacheck
 
 import (
 	"errors"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestRemedyFollowsNoLinkOfAContainer(t *testing.T) {
@@ -35,6 +41,45 @@ func TestRemedyFollowsNoLinkOfAContainer(t *testing.T) {
 				t.Errorf("got %q, want it to name %s", hint, tc.link)
 			}
 		})
+	}
+}
+
+// The container runs between the printing of a remedy and its first command.
+func TestRemedyFollowsNoLinkThatIsAddedLater(t *testing.T) {
+	for name, tc := range map[string]struct{ before, after, prepare, later string }{
+		"the target":          {"claim:old", "claim:old,subPath: a", "", "ln -s ../outside old/a"},
+		"above the target":    {"claim:old", "claim:old,subPath: a/b", "", "ln -s ../outside old/a"},
+		"inside the target":   {"claim:old", "claim:old,subPath: a", "mkdir old/a", "mkdir old/b; touch old/b/c; ln -s ../../outside old/a/b"},
+		"the earlier copy":    {"claim:old", "claim:old,subPath: a", "mkdir old/a; touch old/a/journal", "ln -s ../outside old/a.partial"},
+		"the source":          {"claim:old,subPath: a", "host:new", "", "rm -r old/a; ln -s ../outside old/a"},
+		"in a host directory": {"host:old", "host:old/a", "", "ln -s ../outside old/a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data="+tc.before))
+			after := runs("app", "app", "/data="+tc.after)
+			h := History{Awaited: n.check(History{}, after).Awaited}
+			testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object))
+			n.shell("mkdir outside; touch outside/secret; " + tc.prepare)
+			hint := n.check(h, after).Problems[0].Hint
+			commands := commandsOf(hint)
+			if len(commands) == 0 || !slices.Contains(remedytext.Lines(hint), remedytext.Part{Text: commands[0], IsCommand: true}) {
+				t.Fatalf("got %q, want commands that are shown ready to copy", hint)
+			}
+
+			n.shell(tc.later)
+			n.shell("set +e\n" + strings.Join(commands, "\n") + "\ntrue")
+			if entries, err := os.ReadDir(n.host + "/outside"); err != nil || len(entries) != 1 || n.has("new/secret") {
+				t.Errorf("after %q: got %v and %v outside the volume, want its one file neither copied nor joined by others", commands, entries, err)
+			}
+		})
+	}
+}
+
+func TestRemedyPacksNoLinkThatIsAddedLater(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=claim:old,subPath: a"))
+	commands := commandsOf(n.check(History{}, runs("app", "app", "/data=claim:new")+claimDoc("new", "")).Problems[0].Hint)
+	if want := "test ! -L " + n.host + "/old/a && tar "; len(commands) != 2 || !strings.HasPrefix(commands[1], want) {
+		t.Errorf("got %q, want the second command to begin with %q", commands, want)
 	}
 }
 

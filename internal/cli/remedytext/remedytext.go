@@ -25,8 +25,8 @@ const (
 	program = `[a-z/][\w./-]*`
 	// word matches an argument: plain, in single quotes, or both.
 	word = `(?:[\w@%+=:,./-]|\$?'[^'\pC]*'|\\')+`
-	// operator matches the syntax that joins commands, and the placeholder of find.
-	operator = `\||&&|\{\}`
+	// operator matches the syntax that joins commands, the placeholder of find, and the negation of test.
+	operator = `\||&&|\{\}|!`
 )
 
 var commandPattern = regexp.MustCompile(`"(` + program + `(?: (?:` + word + `|` + operator + `))+)"`)
