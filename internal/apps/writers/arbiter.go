@@ -140,19 +140,23 @@ func (a *Arbiter) evict(ctx context.Context, pod *v1.Pod) {
 // Started implements [succession.Policy]. It reserves the pod's data for its workload.
 func (a *Arbiter) Started(ctx context.Context, w succession.Writer) {
 	existing := a.store.reservations()
-	var added []reservation
-	for _, data := range existing.missing(w.Workload, w.Data) {
-		added = append(added, reservation{w.Workload, data})
-	}
-	if !hasController(w.Workload) || len(added) == 0 {
+	missing := existing.missing(w.Workload, w.Data)
+	if !hasController(w.Workload) || len(missing) == 0 {
 		return
 	}
 
-	// A new reservation is rare and rewrites the file anyway, so this is the time to remove the obsolete ones.
 	const timeout = 5 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	a.store.update(a.newReader().obsolete(ctx, existing, w.Workload.Namespace), added)
+	r := a.newReader()
+	var added []reservation
+	for _, data := range r.reservable(ctx, w.Workload, missing) {
+		added = append(added, reservation{w.Workload, data})
+	}
+	// A new reservation is rare and rewrites the file anyway, so this is the time to remove the obsolete ones.
+	if len(added) > 0 {
+		a.store.update(r.obsolete(ctx, existing, w.Workload.Namespace), added)
+	}
 }
 
 // obsolete returns the reservations whose workloads no longer ask for their data. A pod of namespace waits for the

@@ -66,7 +66,7 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 		return err
 	}
 
-	p := prediction{dirs: dirs, claims: live.Claims}
+	p := prediction{dirs: dirs, claims: live.Claims, unsupplied: sets.New[workload.Key]()}
 	subjects := sets.New[workload.Key]() // the owner's workloads, to which the rule would apply
 	for _, autoscaler := range live.Autoscalers {
 		p.add(autoscaler)
@@ -86,6 +86,8 @@ func (a *Arbiter) adopt(ctx context.Context) error {
 		}
 		if isSupplied {
 			subjects.Insert(key)
+		} else {
+			p.unsupplied.Insert(key)
 		}
 		if w.allowsCopies() {
 			continue

@@ -41,7 +41,9 @@ func (a *Arbiter) observe(ctx context.Context, c succession.Candidate) (facts, e
 		wasDenied:    c.WasDenied,
 	}
 	for _, other := range c.Others {
-		f.others = append(f.others, podFacts{Writer: other})
+		if a.concerns(other, c.Writer, c.Directories) {
+			f.others = append(f.others, podFacts{Writer: other})
+		}
 	}
 
 	matters := func(other podFacts) bool { return f.oneWriter || len(f.contested(other)) > 0 }

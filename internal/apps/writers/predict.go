@@ -2,12 +2,14 @@ package writers
 
 import (
 	"fmt"
+	"slices"
 
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -21,9 +23,10 @@ type Conflict struct {
 	Data            poddata.Location
 }
 
-// Cause says why the pods of the workload wait.
+// Cause says why the pods of the workload wait. It names the data as the waiting workload does. The other workload may
+// have another claim or path for the same files, which the readers of the waiting pod's status must not learn.
 func (c Conflict) Cause() string {
-	return fmt.Sprintf("%s uses %s with the same program, and %s", c.Other, c.Data, danger)
+	return fmt.Sprintf("%s runs the same program on the files in %s, and %s", c.Other, c.Data, danger)
 }
 
 // Remedy says how to end the conflict.
@@ -35,9 +38,9 @@ func (c Conflict) Remedy() string {
 // Conflicts returns the pairs of declared workloads that the one-writer rule does not let run together. It lists each
 // pair in both directions. dirs may be nil.
 //
-// A workload that has pods in running counts with those instead of its template.
+// running has the pods of workloads that are in no application. They count instead of the templates.
 func Conflicts(declared *Declarations, running map[workload.Key][]*v1.Pod, dirs poddata.Directories) []Conflict {
-	p := prediction{dirs: dirs}
+	p := prediction{dirs: dirs, unsupplied: sets.KeySet(running)}
 	for _, key := range sortedKeys(declared.Workloads) {
 		switch d := declared.Workloads[key]; {
 		case poddata.DeclaresSharing(declared.Releases[d.Release]), DeclaresSharing(d.Object):
@@ -95,6 +98,8 @@ type prediction struct {
 	claims      []*v1.PersistentVolumeClaim
 	volumes     []*v1.PersistentVolume
 	dirs        poddata.Directories
+	// unsupplied are the workloads that are not in the owner's files; see inline.go.
+	unsupplied sets.Set[workload.Key]
 }
 
 type predictedWorkload struct {
@@ -174,7 +179,11 @@ func (p *prediction) copies(s predictedWorkload, others []predictedWorkload) []C
 		if other.key == s.key || sameChart {
 			continue
 		}
-		if same := p.dirs.Duplicates(s.allPrograms, other.allPrograms); len(same) > 0 {
+		same := p.dirs.Duplicates(s.allPrograms, other.allPrograms)
+		if s.key.Namespace != other.key.Namespace && p.unsupplied.HasAny(s.key, other.key) {
+			same = slices.DeleteFunc(same, func(program poddata.Program) bool { return program.Data.IsInlineCSI() })
+		}
+		if len(same) > 0 {
 			conflicts = append(conflicts, Conflict{Workload: s.key, Other: other.key, Data: same[0].Data})
 		}
 	}

@@ -73,7 +73,7 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 				return warnings, err
 			}
 			same := dirs.Duplicates(programs[i], programs[j])
-			if len(same) == 0 {
+			if len(same) == 0 || !a.concerns(other, w, dirs) {
 				continue
 			}
 			needsWarning, err := r.needsWarning(ctx, w, other)

@@ -59,9 +59,10 @@ func (l Location) Claim() (claim types.NamespacedName, subPath string, ok bool) 
 func (l Location) HostPath() (string, bool) { return strings.CutPrefix(string(l), hostPathPrefix) }
 
 // IsRemote reports whether l is on a server that a pod or a volume names.
-func (l Location) IsRemote() bool {
-	return strings.HasPrefix(string(l), nfsPrefix) || strings.HasPrefix(string(l), csiPrefix)
-}
+func (l Location) IsRemote() bool { return strings.HasPrefix(string(l), nfsPrefix) || l.IsInlineCSI() }
+
+// IsInlineCSI reports whether l is in a CSI volume that a pod defines itself.
+func (l Location) IsInlineCSI() bool { return strings.HasPrefix(string(l), csiPrefix) }
 
 // Contains reports whether other is l, or is inside it.
 func (l Location) Contains(other Location) bool { return contains(string(l), string(other)) }
