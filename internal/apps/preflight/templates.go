@@ -13,6 +13,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
+// maxPatchedReplicas bounds the commands of a remedy. Any user of a namespace can scale its StatefulSets to billions.
+const maxPatchedReplicas = 20
+
 // grownTemplates returns a rejection for each StatefulSet of a chart that requests larger claims. Claim templates are
 // immutable. The dry run does not show that, because the applier expands the claims instead. Helm does not.
 func (r *run) grownTemplates() []applier.Rejection {
@@ -28,9 +31,13 @@ func (r *run) grownTemplates() []applier.Rejection {
 			continue
 		}
 
+		grow := strings.Join(patches, ", ")
+		if ptr.Deref(live.Spec.Replicas, 1) > maxPatchedReplicas {
+			grow += ", the same for the claims of all further replicas"
+		}
 		deletion := shellword.Command("holdfast kubectl delete statefulset", live.Name).Flag("-n", live.Namespace).Flag("--cascade=orphan")
 		problem := e.New.Problem(manifest.ReasonNotApplied, "spec.volumeClaimTemplates", "the size of a claim template is immutable",
-			fmt.Sprintf("to grow the claims while the pods keep running, run %s, %q; or undo the edit", strings.Join(patches, ", "), deletion))
+			fmt.Sprintf("to grow the claims while the pods keep running, run %s, %q; or undo the edit", grow, deletion))
 		rejections = append(rejections, applier.Rejection{Key: e.New.Key, Problems: []manifest.Problem{problem}, Immutable: true})
 	}
 	return rejections
@@ -46,7 +53,7 @@ func claimPatches(live, next *appsv1.StatefulSet) (commands []string) {
 		if old := live.Spec.VolumeClaimTemplates[i]; old.Name != template.Name || size.Cmp(*old.Spec.Resources.Requests.Storage()) <= 0 {
 			continue
 		}
-		for replica := range max(ptr.Deref(live.Spec.Replicas, 1), 1) {
+		for replica := range min(max(ptr.Deref(live.Spec.Replicas, 1), 1), maxPatchedReplicas) {
 			patch := shellword.Command("holdfast kubectl patch pvc", template.Name+"-"+poddata.ReplicaName(live, replica)).Flag("-n", live.Namespace)
 			commands = append(commands, patch.Flag("-p", fmt.Sprintf("spec: {resources: {requests: {storage: %s}}}", size)).Quoted())
 		}

@@ -7,6 +7,24 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
+func TestRemedyForManyReplicasIsBounded(t *testing.T) {
+	set := func(replicas, size string) string {
+		templates := "replicas: " + replicas + ", volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: " + size + "}}}}], "
+		return strings.NewReplacer("Deployment", "StatefulSet", "selector:", templates+"selector:").Replace(web("web:1", "", ""))
+	}
+	r := edit(t, set("1", "1Gi"), set("1", "2Gi"))
+	r.Rendered = sets.New(r.After[0].Key)
+	scaled := edit(t, set("1000", "1Gi"), set("1", "2Gi")).Before
+
+	var got string
+	for _, p := range servingNode(scaled...).check(t, r).Problems() {
+		got += p.Hint
+	}
+	if strings.Count(got, "patch pvc") != maxPatchedReplicas || !strings.Contains(got, "all further replicas") {
+		t.Errorf("got %.3000q, want %d commands and a step for the rest", got, maxPatchedReplicas)
+	}
+}
+
 func TestChartGrowsTheClaimsOfAStatefulSet(t *testing.T) {
 	set := func(size string) string {
 		templates := "replicas: 2, volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: " + size + "}}}}], "
