@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -158,24 +157,37 @@ func (e *episodes) expire(now time.Time) {
 }
 
 // trim deletes the episodes beyond maxEpisodes, as far as they are removable. It chooses the oldest of the most
-// frequent codes, so that one mistake in a thousand files does not displace the other problems.
+// frequent code in the namespace with the most episodes. So neither one namespace nor one mistake in a thousand files
+// displaces the other problems.
 func trim(list []episode, removable func(episode) bool) []episode {
-	counts := map[health.Code]int{}
-	for _, p := range list {
-		counts[p.Code]++
+	type group struct {
+		namespace string
+		code      health.Code
 	}
-	codes := slices.Sorted(maps.Keys(counts))
-	excess := map[health.Code]int{}
+	var groups []group
+	counts, totals := map[group]int{}, map[string]int{}
+	for _, p := range list {
+		g := group{p.Object.Namespace, p.Code}
+		if counts[g] == 0 {
+			groups = append(groups, g)
+		}
+		counts[g]++
+		totals[g.namespace]++
+	}
+
+	excess := map[group]int{}
 	for range len(list) - maxEpisodes {
-		code := slices.MaxFunc(codes, func(a, b health.Code) int { return counts[a] - counts[b] })
-		counts[code]--
-		excess[code]++
+		g := slices.MaxFunc(groups, func(a, b group) int { return cmp.Or(totals[a.namespace]-totals[b.namespace], counts[a]-counts[b]) })
+		counts[g]--
+		totals[g.namespace]--
+		excess[g]++
 	}
 	return slices.DeleteFunc(list, func(p episode) bool {
-		if excess[p.Code] == 0 || !removable(p) {
+		g := group{p.Object.Namespace, p.Code}
+		if excess[g] == 0 || !removable(p) {
 			return false
 		}
-		excess[p.Code]--
+		excess[g]--
 		return true
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -372,6 +373,20 @@ func TestOneMistakeDisplacesNoOtherProblem(t *testing.T) {
 		e.update(problems, time.Now())
 	}
 	if len(e.list) != maxEpisodes || e.list[0].Code != crash.Code {
+		t.Errorf("got %d episodes, the first of which is %v", len(e.list), e.list[0])
+	}
+}
+
+func TestOneNamespaceDisplacesNoOtherProblem(t *testing.T) {
+	flood := slices.Repeat([]health.Problem{crash}, 1000)
+	for i := range flood {
+		flood[i].Object = health.Pod("user", fmt.Sprint(i))
+	}
+	var e episodes
+	for _, problems := range [][]health.Problem{{crash}, flood, nil} {
+		e.update(problems, time.Now())
+	}
+	if len(e.list) != maxEpisodes || e.list[0].Object != crash.Object {
 		t.Errorf("got %d episodes, the first of which is %v", len(e.list), e.list[0])
 	}
 }

@@ -294,6 +294,19 @@ func TestCrashLoopsDisplaceNothing(t *testing.T) {
 	}
 }
 
+func TestOneNamespaceDisplacesNoExitOfAnother(t *testing.T) {
+	now := time.Now()
+	exits := []Exit{{Namespace: "shop", Pod: "db", ContainerID: "db", Ended: now, Count: 1}}
+	for i := range 20 {
+		e := Exit{Namespace: "user", Pod: fmt.Sprint(i), ContainerID: fmt.Sprint(i), Ended: now, Count: 1}
+		exits, _ = trim(exits, e, 10*minCharge)
+		exits = append(exits, e)
+	}
+	if len(exits) != 10 || exits[0].Namespace != "shop" {
+		t.Errorf("got %v, want 10 exits, and first that of the namespace shop", exits)
+	}
+}
+
 func writeFiles(t *testing.T, files map[string]string) (dir string) {
 	dir = t.TempDir()
 	for name, content := range files {

@@ -58,10 +58,11 @@ func seriesCounts(exits []Exit) map[series]int {
 // trim splits exits, which are sorted by time, into those that fit the limits beside added and the rest.
 //
 // The earlier exits of series are removed first, because each series' last exit still counts them. Among
-// equals, the workload that uses the most loses its oldest exit.
+// equals, the namespace that uses the most loses the oldest exit of its largest workload.
 func trim(exits []Exit, added Exit, limit int64) (retained, removed []Exit) {
 	total := added.charge()
 	usage := map[health.Object]int64{added.Workload(): total}
+	namespaces := map[string]int64{added.Namespace: total}
 	for _, e := range exits {
 		if added.Ended.Sub(e.Ended) > maxAge {
 			removed = append(removed, e)
@@ -70,6 +71,7 @@ func trim(exits []Exit, added Exit, limit int64) (retained, removed []Exit) {
 		retained = append(retained, e)
 		total += e.charge()
 		usage[e.Workload()] += e.charge()
+		namespaces[e.Namespace] += e.charge()
 	}
 
 	counts := seriesCounts(retained)
@@ -77,10 +79,15 @@ func trim(exits []Exit, added Exit, limit int64) (retained, removed []Exit) {
 	superseded := func(e Exit) int { return min(counts[e.series()]-e.Count, 1) }
 	for total > limit && len(retained) > 0 {
 		victim := slices.MaxFunc(retained, func(a, b Exit) int {
-			return cmp.Or(cmp.Compare(superseded(a), superseded(b)), cmp.Compare(usage[a.Workload()], usage[b.Workload()]))
+			return cmp.Or(
+				cmp.Compare(superseded(a), superseded(b)),
+				cmp.Compare(namespaces[a.Namespace], namespaces[b.Namespace]),
+				cmp.Compare(usage[a.Workload()], usage[b.Workload()]),
+			)
 		})
 		total -= victim.charge()
 		usage[victim.Workload()] -= victim.charge()
+		namespaces[victim.Namespace] -= victim.charge()
 		removed = append(removed, victim)
 		retained = slices.DeleteFunc(retained, victim.isSameRun)
 	}

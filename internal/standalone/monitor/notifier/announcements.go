@@ -22,11 +22,14 @@ type event struct {
 	Time     time.Time       `json:"time"`
 	Severity health.Severity `json:"severity,omitempty"` // empty for an end
 	Text     string          `json:"text"`
+	// Namespace is that of the problem's object.
+	Namespace string `json:"namespace,omitempty"`
 }
 
 // An announcement is what the owner has last been notified of about one problem.
 type announcement struct {
-	Subject string `json:"subject"`
+	Subject   string `json:"subject"`
+	Namespace string `json:"namespace,omitempty"`
 	// Severity is that of the last message. It is empty once the end has been announced.
 	Severity health.Severity `json:"announced,omitempty"`
 	// Ended is when the last end was announced.
@@ -63,10 +66,11 @@ func (all announcements) begin(problems []health.Problem, now time.Time) []event
 				a.Returns++
 			}
 			a.Subject = subject(p)
+			a.Namespace = p.Object.Namespace
 			a.Severity = severity
 			a.Incident = p.Code == health.UnplannedReboot || p.Code == health.ContainerCrashed
 			all[key] = a
-			events = append(events, event{Time: cmp.Or(p.Since, now), Severity: severity, Text: describe(p)})
+			events = append(events, event{Time: cmp.Or(p.Since, now), Severity: severity, Text: describe(p), Namespace: a.Namespace})
 		}
 	}
 	return events
@@ -90,7 +94,7 @@ func (all announcements) end(problems []health.Problem, now time.Time, running t
 			a.Absent = now
 		case min(now.Sub(a.Absent), running) >= a.quietPeriod():
 			if !a.Incident {
-				events = append(events, event{Time: a.Absent, Text: a.Subject})
+				events = append(events, event{Time: a.Absent, Text: a.Subject, Namespace: a.Namespace})
 				a.Ended = now
 			}
 			a.Severity = ""

@@ -3,6 +3,7 @@ package notifier
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,7 +16,7 @@ const (
 	// maxLines and maxLineLength make a message fit the limits of chat services.
 	maxLines      = 15
 	maxLineLength = 200
-	// maxQueued is the number of events that wait for one destination. The oldest are dropped.
+	// maxQueued is the number of events that wait for one destination.
 	maxQueued = 500
 )
 
@@ -54,27 +55,45 @@ type queue struct {
 }
 
 func (q *queue) add(events []event) {
-	q.Events = append(q.Events, events...)
-	if extra := len(q.Events) - maxQueued; extra > 0 {
-		q.Events = slices.Delete(q.Events, 0, extra)
-		q.Dropped += extra
+	all := slices.Concat(q.Events, events)
+	q.Events = newest(all, maxQueued)
+	q.Dropped += len(all) - len(q.Events)
+}
+
+// newest returns at most limit events, in their order. It omits the oldest events of the namespace that has the most,
+// so that one namespace cannot hide the problems of another, or those of the node.
+func newest(events []event, limit int) []event {
+	counts := map[string]int{}
+	for _, e := range events {
+		counts[e.Namespace]++
 	}
+	namespaces := slices.Sorted(maps.Keys(counts))
+	excess := map[string]int{}
+	for range len(events) - limit {
+		namespace := slices.MaxFunc(namespaces, func(a, b string) int { return counts[a] - counts[b] })
+		counts[namespace]--
+		excess[namespace]++
+	}
+	return slices.DeleteFunc(slices.Clone(events), func(e event) bool {
+		excess[e.Namespace]--
+		return excess[e.Namespace] >= 0
+	})
 }
 
 // message combines the queue's events. If there are too many, it shows only the newest.
 func (q *queue) message(node string) Message {
-	omitted := max(0, len(q.Events)-maxLines)
+	shown := newest(q.Events, maxLines)
 	var text strings.Builder
-	if omitted+q.Dropped > 0 {
-		fmt.Fprintf(&text, "(%d earlier changes)\n", omitted+q.Dropped)
+	if omitted := len(q.Events) - len(shown) + q.Dropped; omitted > 0 {
+		fmt.Fprintf(&text, "(%d earlier changes)\n", omitted)
+	}
+	for _, e := range shown {
+		label := strings.ToUpper(cmp.Or(string(e.Severity), "resolved"))
+		fmt.Fprintf(&text, "%s %s (%s)\n", label, sanitize(e.Text), e.Time.Local().Format("Jan 2 15:04"))
 	}
 	counts := map[health.Severity]int{}
-	for i, e := range q.Events {
+	for _, e := range q.Events {
 		counts[e.Severity]++
-		if i >= omitted {
-			label := strings.ToUpper(cmp.Or(string(e.Severity), "resolved"))
-			fmt.Fprintf(&text, "%s %s (%s)\n", label, sanitize(e.Text), e.Time.Local().Format("Jan 2 15:04"))
-		}
 	}
 	hasNewProblem := counts[""] < len(q.Events) // The end of a problem has no severity.
 	if hasNewProblem {

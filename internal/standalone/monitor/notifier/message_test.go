@@ -1,7 +1,10 @@
 package notifier
 
 import (
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -15,5 +18,17 @@ func TestSubjectNamesOnlyAHostDirectory(t *testing.T) {
 		if got := subject(p); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestOneNamespaceHidesNoOtherProblem(t *testing.T) {
+	problems := []health.Problem{{Code: health.CrashLoop, Object: health.Pod("shop", "db"), Confirmed: true}}
+	for i := range 2 * maxQueued {
+		problems = append(problems, health.Problem{Code: health.CrashLoop, Object: health.Pod("user", fmt.Sprint(i)), Confirmed: true})
+	}
+	var q queue
+	q.add(announcements{}.begin(problems, time.Now()))
+	if text := q.message("edge").Text; len(q.Events) != maxQueued || !strings.Contains(text, "shop/db") {
+		t.Errorf("got %d events and the text %q, want %d, and the pod shop/db", len(q.Events), text, maxQueued)
 	}
 }
