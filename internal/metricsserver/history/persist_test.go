@@ -209,6 +209,7 @@ func TestOwnerReferenceIsNoArbitraryKey(t *testing.T) {
 		"a claim":           {kindClaim, "a", 0},
 		"a container":       {kindContainer, "a", 0},
 		"a separator":       {"Deployment\x00shop", "a", 0},
+		"a path":            {"Cluster", "a/b", 0},
 		"a long kind":       {long, "a", 0},
 		"a long name":       {"Cluster", long, 0},
 	} {

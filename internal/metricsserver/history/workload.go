@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history/archive"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
@@ -59,9 +60,8 @@ func workloadKey(namespace string, w v1alpha1.Workload) archive.Key {
 // isValidWorkload reports whether a pod's owner can be a key of the archive. The API accepts any text in an owner
 // reference, which could otherwise pose as the node or as another namespace's object, or fill the archive.
 func isValidWorkload(k archive.Key) bool {
-	const maxKind, maxName = 63, 253 // as for any object of the API
 	isReserved := !isWorkload(k) || k.Kind == kindContainer
-	return !isReserved && len(k.Kind) <= maxKind && len(k.Name) <= maxName && !strings.Contains(k.Kind, "\x00")
+	return !isReserved && workload.Key{Kind: k.Kind, Name: k.Name}.IsValid() && !strings.Contains(k.Kind, "\x00")
 }
 
 // recurring returns the CronJob of a Job, and any other workload unchanged. It needs no watch of
