@@ -62,6 +62,7 @@ func TestTagsRoundTrip(t *testing.T) {
 func TestChoose(t *testing.T) {
 	first, second := run("a", "s", 1, 1, "n/db:u:d1"), run("a", "s", 2, 2, "n/db:u:d2")
 	db := []string{"n/db"}
+	const renamed = `if m/db was formerly n/db, stop its application and run "holdfast restic dump d2:/holdfast/claims/n/db / | holdfast volume import --overwrite m/db"`
 	for _, test := range []struct {
 		name  string
 		later []restic.Snapshot
@@ -72,7 +73,9 @@ func TestChoose(t *testing.T) {
 		{"an earlier time", nil, Query{At: hour(1).Add(time.Minute)}, "a1"},
 		{"too early", nil, Query{At: hour(0)}, "use --at " + FormatTime(hour(1))},
 		{"before a claim was renamed", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, "the first backup of m/db"},
-		{"the remedy for that time", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, " ID:/holdfast/claims/OLD "},
+		{"the remedy for that time", run("a", "s", 3, 3, "m/db:v:e1"), Query{Claims: []string{"m/db"}, At: hour(2)}, renamed},
+		{"a claim that was not renamed", run("a", "s", 3, 3, "m/db:v:e1", "n/db:u:d3"), Query{Claims: []string{"m/db"}, At: hour(2)}, " ID:/holdfast/claims/OLD "},
+		{"too many possible renames", nil, Query{Claims: []string{"m/a", "m/b", "m/c", "m/d"}}, " latest:/holdfast/claims/OLD "},
 		{"the clock was set back", run("a", "s", 3, 0, "n/db:u:d3"), Query{}, "a3"},
 		{"a blank replacement", run("b", "t", 1, 3), Query{}, "--node a --at"},
 		{"its name is ambiguous too", run("b", "t", 1, 3), Query{Node: "edge", At: hour(9)}, "--node a --at"},
@@ -91,7 +94,7 @@ func TestChoose(t *testing.T) {
 		{"an application without a backup", nil, Query{Claims: []string{"n/a", "n/b"}, AnyClaim: true}, "no backup has n/a or n/b;"},
 		{"a path inside a directory", run("a", "s", 3, 3, "/a::h1", "/a/b::h2"), Query{Claims: []string{"/a/b/c"}}, "is inside /a/b"},
 		{"a path beside a directory", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/ab"}}, "no backup has /ab"},
-		{"a directory that has moved", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/b"}}, "n/db; to copy a directory"},
+		{"a directory that has moved", run("a", "s", 3, 3, "/a::h1"), Query{Claims: []string{"/b"}}, `if /b was formerly /a, "holdfast restic restore h1:/holdfast/host/a --target DIR"`},
 		{"an unknown node", nil, Query{Node: "c"}, "only of edge (ID a)"},
 	} {
 		chosen, _, err := catalogOf(first, second, test.later).Choose(test.query)

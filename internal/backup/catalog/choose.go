@@ -127,8 +127,55 @@ func (c *Catalog) Choose(q Query) (chosen Run, incomplete []Run, _ error) {
 	return Run{}, nil, c.errTooEarly(q, candidates[len(candidates)-1])
 }
 
-// copyHint returns the remedy if the volumes of a query were backed up under other names.
-func (q Query) copyHint() string {
+// maxCopyHints is the number of possible renames up to which a remedy has a command for each.
+const maxCopyHints = 3
+
+// copyHint returns the remedy if the volumes of a query were backed up under other names. runs are those of the node,
+// the newest first. Only the owner knows which volume was renamed, so each command states its condition.
+func (c *Catalog) copyHint(q Query, runs []Run) string {
+	var hints []string
+	for _, old := range c.formerVolumes(q, runs) {
+		source := old.Snapshot + ":" + VolumePath(old.Name)
+		for _, name := range q.Claims {
+			condition := shellword.Prose(fmt.Sprintf("if %s was formerly %s", name, old.Name))
+			switch {
+			case path.IsAbs(name) != path.IsAbs(old.Name):
+			case path.IsAbs(name):
+				extract := shellword.Command("holdfast restic restore", source).Flag("--target DIR")
+				hints = append(hints, fmt.Sprintf("%s, %q copies its files into the new directory DIR", condition, extract))
+			default:
+				replace := shellword.Command("holdfast restic dump", source, "/").Pipe(shellword.Command("holdfast volume import").Flag("--overwrite").Arg(name))
+				hints = append(hints, fmt.Sprintf("%s, stop its application and run %q", condition, replace))
+			}
+		}
+	}
+	if len(hints) == 0 || len(hints) > maxCopyHints {
+		return q.copyTemplate()
+	}
+	return strings.Join(hints, "; ")
+}
+
+// formerVolumes returns the parts of the run at a query's time that may have been renamed since, and that can still be
+// restored. If a later run has a volume of the query, those are the parts that this run does not have.
+func (c *Catalog) formerVolumes(q Query, runs []Run) []Part {
+	i := slices.IndexFunc(runs, func(r Run) bool { return !q.isTooNew(r) })
+	if i < 0 || slices.ContainsFunc(runs, func(r Run) bool { return r.Node != runs[i].Node }) {
+		return nil // the runs of several nodes have no common order
+	}
+	var later Run
+	for _, r := range runs[:i] {
+		if slices.ContainsFunc(r.Parts, func(p Part) bool { return slices.Contains(q.Claims, p.Name) }) {
+			later = r
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(runs[i].Parts), func(p Part) bool {
+		_, remains := later.Part(p.Name)
+		return remains || p.Name == ImagesName || !c.Has(p.Snapshot)
+	})
+}
+
+// copyTemplate is [Catalog.copyHint] with placeholders for the former names.
+func (q Query) copyTemplate() string {
 	snapshot := "latest"
 	if !q.At.IsZero() {
 		snapshot = "ID"
@@ -154,12 +201,12 @@ func (q Query) copyHint() string {
 
 // errTooEarly explains that even the oldest run that matches a query is too new.
 func (c *Catalog) errTooEarly(q Query, oldest Run) error {
-	isEarlyEnough := func(r Run) bool { return r.Node == oldest.Node && !q.isTooNew(r) }
-	if !slices.ContainsFunc(c.runs, isEarlyEnough) {
+	ofNode := slices.DeleteFunc(slices.Clone(c.runs), func(r Run) bool { return r.Node != oldest.Node })
+	if !slices.ContainsFunc(ofNode, func(r Run) bool { return !q.isTooNew(r) }) {
 		return fmt.Errorf("there is no backup from %s or earlier; to restore the oldest one, use --at %s", FormatTime(q.At), FormatTime(oldest.Time))
 	}
 	return fmt.Errorf(`the first backup of %s is from %s; earlier backups have other volumes, which "holdfast restore --list" shows; %s`,
-		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), q.copyHint())
+		strings.Join(q.Claims, ", "), FormatTime(oldest.Time), c.copyHint(q, ofNode))
 }
 
 // matching returns the runs of the query's node that have all of its claims.
@@ -200,7 +247,7 @@ func (c *Catalog) matching(q Query) ([]Run, error) {
 		if q.AnyClaim {
 			wanted = strings.Join(q.Claims, " or ")
 		}
-		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; %s", wanted, strings.Join(sets.List(claims), ", "), q.copyHint())
+		return nil, fmt.Errorf("no backup has %s; the repository has these volumes: %s; %s", wanted, strings.Join(sets.List(claims), ", "), c.copyHint(q, ofNode))
 	}
 	return matching, nil
 }
