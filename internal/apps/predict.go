@@ -31,6 +31,9 @@ type Prediction struct {
 	Blocked []manifest.Key
 	// Warnings are about objects that would be applied, but would not work.
 	Warnings []manifest.Problem
+	// RenameOf is the application of which the node would guess that Objects are its next revision.
+	RenameOf string
+	Objects  []manifest.Key
 }
 
 // SavedRecords returns the records that a Controller has saved in its [Config.StateDir], by application.
@@ -63,23 +66,33 @@ func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revi
 			admitted = append(admitted, record.Active.Documents...)
 		}
 	}
+	continued := matchRecords(records, in)
 	for _, app := range in.applications {
+		past := cmp.Or(continued[app.Name], newApplication(app.Name, &revision.Record{}))
+		isRename := past.Rename != nil && past.Rename.Revision == 0
 		charts, after := helmchart.Split(app.Documents)
 		edit := rollout.Edit{After: after, Opaque: len(charts) > 0, Expected: desired}
 		edit.Others = rollout.Edit{Before: all, After: after}.Removed()
 		for _, d := range slices.Concat(applied, others) {
-			if in.ownerOf(d) == app.Name && !rollout.IsStaticPod(d.Key) && !helmchart.IsDocument(d) {
+			_, wasOwn := rollout.Find(past.documents(), d.Key)
+			isOwn := in.ownerOf(d) == app.Name || (isRename && wasOwn)
+			if isOwn && !rollout.IsStaticPod(d.Key) && !helmchart.IsDocument(d) {
 				edit.Before = append(edit.Before, d)
 			}
 		}
-		unchanged := len(edit.Changed())+len(edit.Added())+len(edit.Removed()) == 0
-		if unchanged || rollout.SkipsPreflight(app.Documents) {
+		if len(edit.Changed())+len(edit.Added())+len(edit.Removed()) == 0 {
+			continue
+		}
+		if isRename {
+			predictions = append(predictions, Prediction{RenameOf: past.Rename.From, Objects: keysOf(app.Documents)})
+		}
+		if rollout.SkipsPreflight(app.Documents) {
 			continue
 		}
 
 		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted, Whole: whole}
-		r.History = predictedHistory(app, records[app.Name])
-		r.Works = records[app.Name].Works()
+		r.History = predictedHistory(app, past.Record)
+		r.Works = past.Works()
 		if r.First {
 			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)
 			if err != nil {
@@ -94,9 +107,7 @@ func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revi
 
 		prediction := Prediction{Problems: found.Problems(), Warnings: found.Warnings}
 		if len(prediction.Problems) > 0 {
-			for _, d := range slices.Concat(edit.Before, app.Documents) {
-				prediction.Blocked = append(prediction.Blocked, d.Key)
-			}
+			prediction.Blocked = keysOf(slices.Concat(edit.Before, app.Documents))
 		} else {
 			admitted = append(admitted, preflight.Growing(edit)...)
 		}
@@ -105,9 +116,27 @@ func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revi
 	return predictions, nil
 }
 
-// predictedHistory returns what the node knows from an application's record, which may be nil.
+// matchRecords is [match] for saved records, which it leaves unchanged.
+func matchRecords(records map[string]*revision.Record, in *input) map[string]*application {
+	apps := map[string]*application{}
+	for name, record := range records {
+		if record.RemovedAt.IsZero() {
+			apps[name] = newApplication(name, new(*record))
+		}
+	}
+	return match(apps, in)
+}
+
+func keysOf(docs []manifest.Document) []manifest.Key {
+	keys := make([]manifest.Key, len(docs))
+	for i, d := range docs {
+		keys[i] = d.Key
+	}
+	return keys
+}
+
+// predictedHistory returns what the node knows from an application's record.
 func predictedHistory(app grouping.Application, record *revision.Record) datacheck.History {
-	record = cmp.Or(record, &revision.Record{})
 	h := historyOf(app.Name, record)
 	h.Awaited = record.Awaited()
 	// The digests of charts need the node's Secrets, so only the documents are compared.

@@ -1,13 +1,16 @@
 package apps
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestGuessedRenameSaysSo replaces an application by another on the same port.
@@ -52,6 +55,31 @@ func TestGuessedRenameSaysSo(t *testing.T) {
 			follow(c, inputOf(t, wiki))
 			if isNew := c.apps["wiki"].Active == nil; isNew != (tc.remedy == "remove the new files") {
 				t.Errorf("after the files were removed and added again, they are a new application: got %t", isNew)
+			}
+		})
+	}
+}
+
+// The new files run the same image on another directory, so the node would guess a rename, and hold it.
+func TestDiffPredictsAGuessedRename(t *testing.T) {
+	for image, want := range map[string]string{"db": "db held", "wiki": ""} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			records, err := SavedRecords(n.dir, n.cfg.Parser)
+			testkit.Must(t, err)
+			added := n.workload("new", "/data}", "/new}", "image: db", "image: "+image)
+			predictions, err := Predict(t.Context(), n.checks.Config, records, records["db"].Active.Documents, []manifest.Document{added}, nil)
+			testkit.Must(t, err)
+
+			var got string
+			for _, p := range predictions {
+				got += p.RenameOf
+				if strings.Contains(fmt.Sprint(p.Problems), "would start on the empty") {
+					got += " held"
+				}
+			}
+			if got != want {
+				t.Errorf("with the image %s: got %q, want %q", image, got, want)
 			}
 		})
 	}

@@ -48,6 +48,9 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 		if len(app.Merged) > 0 {
 			fmt.Fprintf(w, "The applications %s become the one application %s, which retains only one of their histories.\n", strings.Join(app.Merged, " and "), app.Name)
 		}
+		if app.RenameOf != "" {
+			fmt.Fprintf(w, "Application %s is taken as a rename of application %s. If it is not, add its files only once %[2]s is no longer listed.\n", app.Name, app.RenameOf)
+		}
 	}
 	if len(d.Problems) > 0 {
 		fmt.Fprintln(w, "Rejected:")

@@ -29,6 +29,8 @@ func TestPrintDiff(t *testing.T) {
 		Problems: []health.Problem{{File: "bad.yaml", Line: 2, Message: "invalid", Hint: "fix it"}},
 		Warnings: []health.Problem{{File: "new.yaml", Line: 7, Message: "port 80 is taken", Hint: "free it"}},
 		Ignored:  []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
+
+		Applications: []control.Group{{Name: "new", RenameOf: "old"}, {Name: "web"}},
 	}
 	const body = `
 UPDATE     ConfigMap default/conf  (web.yaml:9)
@@ -39,6 +41,7 @@ ADD        Pod default/new  (new.yaml:1): the pod starts
 UPDATE     Pod default/web  (web.yaml:1): the pod is recreated
            spec.containers[0].image: "a<b" -> "b"
            spec.hostNetwork: (none) -> true
+Application new is taken as a rename of application old. If it is not, add its files only once old is no longer listed.
 Rejected:
   bad.yaml:2: invalid
       fix it

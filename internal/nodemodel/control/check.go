@@ -24,4 +24,6 @@ type Group struct {
 	HeldBy  []string `json:"heldBy,omitempty"` // the invalid files that hold it
 	// Merged are the applications of the node that would become this one, if there are several.
 	Merged []string `json:"merged,omitempty"`
+	// RenameOf is the application that the running node would take this one to be a rename of. That is a guess.
+	RenameOf string `json:"renameOf,omitempty"`
 }

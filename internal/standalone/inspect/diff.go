@@ -106,6 +106,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 		}
 		for _, prediction := range predictions {
 			noteHeld(changes, prediction.Blocked)
+			noteRename(applications, prediction)
 			problems = append(problems, prediction.Problems...)
 			warnings = append(warnings, prediction.Warnings...)
 		}

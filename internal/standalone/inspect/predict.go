@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -88,6 +89,16 @@ func noteHeld(changes []manifestdiff.Change, held []manifest.Key) {
 				effect += "; after that, " + c.Effect
 			}
 			c.Effect = effect
+		}
+	}
+}
+
+// noteRename marks the application that a prediction takes as a rename. It finds the application by an object, because
+// the names of a prediction's applications follow the paths that the user has given.
+func noteRename(groups []control.Group, p apps.Prediction) {
+	for i, group := range groups {
+		if p.RenameOf != "" && slices.Contains(group.Objects, p.Objects[0].String()) {
+			groups[i].RenameOf = p.RenameOf
 		}
 	}
 }
