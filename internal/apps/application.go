@@ -59,7 +59,7 @@ type application struct {
 	// stop is the attempt of the state stopping, and revived are the workloads that reviving creates.
 	stop    *stopAttempt
 	revived []manifest.Key
-	// search and missing say which data an unconfirmed application lacks.
+	// search and missing say which data an application lacks that is unconfirmed, or is paused and was down.
 	search  dataSearch
 	missing []datacheck.Gone
 	// downDeadline is when the pods of DownWorkloads start unchecked. It is zero once their data has been checked.
@@ -71,7 +71,7 @@ func newApplication(name string, record *revision.Record) *application {
 		record.PausedByOwner = true // 0.7.0 and earlier did not record that
 	}
 	a := &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now(), downDeadline: time.Now()}
-	if a.run == confirming && !record.Incomplete { // otherwise no check of the data will come
+	if a.run != stopped && !record.Incomplete { // otherwise no check of the data will come
 		a.downDeadline = time.Now().Add(downTimeout)
 	}
 	return a

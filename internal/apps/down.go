@@ -2,13 +2,18 @@ package apps
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -19,6 +24,7 @@ import (
 // the rules of stoppeddata.go apply to the next start. The difference is that a stop deletes the workloads. After
 // "holdfast down" they still exist, so that the node can start them without a write. The kubelet therefore holds
 // their pods until the application is confirmed, and the node deletes a workload only if an edit moves its data.
+// A paused application applies no edit, so its pods wait only while their data is gone.
 
 // downTimeout is how long pods wait for the first check of their data. What ran must start again even if the
 // manifests or the API cannot be read.
@@ -27,11 +33,7 @@ const downTimeout = time.Minute
 // PrepareDown reads the API before the node stops. The returned function records where the applications have data. It
 // must be called when Run has returned and the pods have stopped. PrepareDown is safe for concurrent use.
 func (c *Controller) PrepareDown(ctx context.Context) (record func(context.Context) error, _ error) {
-	s, err := c.cfg.Cluster.Snapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-	stop, err := c.cfg.Checks.Data.PrepareStop(ctx, s)
+	stop, err := c.cfg.Checks.Data.PrepareStop(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,12 +51,48 @@ func (c *Controller) PrepareDown(ctx context.Context) (record func(context.Conte
 	}, nil
 }
 
-// noteDown records the data of the workloads. A suspended application is left as it is, also at the next start.
-func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
-	if a.isSuspended() {
-		return
+// RecordDown is the record of [Controller.PrepareDown] for a node on which no Controller runs, and whose pods have
+// stopped. Without the API, it finds neither the data in claims nor the workloads of charts. It returns the
+// applications that have those. The pods with claims still wait for the check of a pending edit.
+func RecordDown(ctx context.Context, stateDir string, parser *manifest.Parser) (incomplete []string, _ error) {
+	store := &revision.Store{Path: filepath.Join(stateDir, storeFile)}
+	records, err := store.Load(parser)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
 	}
-	for _, key := range a.stoppableWorkloads() {
+
+	stop, hasData := datacheck.StopWithoutAPI(), false
+	for _, name := range slices.Sorted(maps.Keys(records)) {
+		a := newApplication(name, records[name])
+		if a.Incomplete {
+			return nil, errLocked // a save would drop the Secrets that cannot be decrypted
+		}
+		if !a.RemovedAt.IsZero() || a.run == stopped {
+			continue
+		}
+		a.objects = a.Active.Documents
+		a.noteDown(ctx, stop)
+		for _, key := range without(a.runningWorkloads(), a.DownWorkloads...) {
+			if d, _ := rollout.Find(a.objects, key); len(rollout.ClaimsOf([]manifest.Document{d})) > 0 {
+				a.DownWorkloads = append(a.DownWorkloads, key)
+			}
+		}
+		hasData = hasData || len(a.DownWorkloads) > 0
+		if len(a.Active.Charts) > 0 || len(rollout.ClaimsOf(a.objects)) > 0 {
+			incomplete = append(incomplete, name)
+		}
+	}
+	if !hasData {
+		return incomplete, nil
+	}
+	return incomplete, store.Save(records)
+}
+
+// noteDown records the data of the workloads that are not stopped.
+func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
+	for _, key := range a.runningWorkloads() {
 		d, _ := rollout.Find(a.objects, key)
 		if data := stop.DataOf(ctx, d); len(data) > 0 {
 			a.StoppedData = sets.List(sets.New(a.StoppedData...).Insert(data...))
@@ -95,6 +133,26 @@ func (a *application) reviewDown() {
 	}
 }
 
+// confirmPaused releases the pods of a paused application that was down, unless their data is gone.
+func (c *Controller) confirmPaused(ctx context.Context, a *application) {
+	c.searchStoppedData(ctx, a)
+	a.reviewDown()
+
+	// The objects of a chart may not be known yet. The data of the stopped workloads is checked at their start.
+	stopped := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return !slices.Contains(a.StoppedWorkloads, d.Key) })
+	running := rollout.Edit{Before: a.objects, After: stopped}.Removed()
+	isOfStopped := func(data poddata.Location) bool { return mounts(stopped, data) && !mounts(running, data) }
+	a.missing = slices.DeleteFunc(a.missingData(a.search.gone, c.facts(a)), func(g datacheck.Gone) bool { return isOfStopped(g.Data) })
+
+	isChecked := a.search.hasResult || len(a.StoppedData) == 0
+	if isChecked && len(a.missing) == 0 {
+		a.DownWorkloads = nil
+		a.StoppedData = slices.DeleteFunc(slices.Clone(a.StoppedData), func(data poddata.Location) bool {
+			return mounts(running, data) && !mounts(stopped, data)
+		})
+	}
+}
+
 // guardedData returns a function that reports whether the kubelet would itself keep pods from starting without some
 // data, as it does for the directory of a claim or a disk that is not mounted. Its problem then names the true cause.
 // Only an application that was down has pods that could report this.
@@ -113,10 +171,8 @@ func (c *Controller) deleteMovedWorkloads(ctx context.Context, e rollout.Edit, h
 	for _, key := range h.Down {
 		before, _ := rollout.Find(e.Before, key)
 		after, _ := rollout.Find(e.After, key)
-		isLeft := func(data poddata.Location) bool {
-			return mounts([]manifest.Document{before}, data) && !mounts([]manifest.Document{after}, data)
-		}
-		if !slices.ContainsFunc(h.Stopped, isLeft) {
+		isLeft := func(m poddata.Mount) bool { return m.WritesData() && !mounts([]manifest.Document{after}, m.Location) }
+		if !slices.ContainsFunc(rollout.MountsOf(before), isLeft) {
 			continue
 		}
 		if err := c.cfg.Applier.Delete(ctx, key); err != nil {

@@ -3,7 +3,10 @@ package apps
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"os/exec"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -120,13 +124,122 @@ func TestPodsStartAfterDownIfTheFilesCannotBeRead(t *testing.T) {
 	})
 }
 
-func TestDownLeavesAPausedApplicationAlone(t *testing.T) {
+func TestDownOfAPausedApplication(t *testing.T) {
+	moved := []string{"/data}", "/new}"}
+	for name, tc := range map[string]struct {
+		script   string
+		edit     []string
+		wantHeld bool
+	}{
+		"nothing changes":     {script: "true"},
+		"starting over":       {script: "rm data/*"},
+		"mv of the files":     {"mkdir new; mv data/* new", moved, true},
+		"mv of the directory": {"mv data new", moved, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startHoldNode(t)
+				testkit.Must(t, n.Pause(t.Context(), "db"))
+				n.whileDown(tc.script)
+				if !n.holdsPods() {
+					t.Error("the old pod may start before the files have been read")
+				}
+
+				n.write(n.workload("db", tc.edit...))
+				for _, wait := range []time.Duration{time.Second, 2 * downTimeout} {
+					time.Sleep(wait)
+					problems := fmt.Sprint(*n.held.Load())
+					if n.holdsPods() != tc.wantHeld || strings.Contains(problems, "since the stop") != tc.wantHeld {
+						t.Errorf("after %v: got held %t with the problems %s, want %t", wait, n.holdsPods(), problems, tc.wantHeld)
+					}
+				}
+				if app := n.Applications()[0]; app.State != string(revision.Paused) {
+					t.Errorf("got %+v, want it still paused", app)
+				}
+
+				testkit.Must(t, n.Resume(t.Context(), "db"))
+				time.Sleep(time.Second)
+				_, err := n.api.CoreV1().Pods("default").Get(t.Context(), "db", metav1.GetOptions{})
+				if isDeleted := err != nil; n.holdsPods() || isDeleted != tc.wantHeld {
+					t.Errorf("after the resume: got held %t and deleted %t, want the old pod deleted only after a move", n.holdsPods(), isDeleted)
+				}
+			})
+		})
+	}
+}
+
+func TestPauseReleasesNoPodWithoutItsData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
+		n.whileDown("mv data new")
+		n.write(n.workload("db"))
 		testkit.Must(t, n.Pause(t.Context(), "db"))
-		n.whileDown("true")
+		time.Sleep(2 * downTimeout)
+		if !n.holdsPods() {
+			t.Error("the pod may start although its directory is gone")
+		}
+
+		testkit.Must(t, os.Rename(n.dir+"/new", n.dir+"/data"))
+		time.Sleep(2 * searchInterval)
 		if n.holdsPods() {
-			t.Error("the pods wait for a check that no paused application gets")
+			t.Error("the pod is still held although its directory is back")
 		}
 	})
+}
+
+func TestDownWithoutTheAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.stopAgent()
+		incomplete, err := RecordDown(t.Context(), n.dir, n.cfg.Parser)
+		if err != nil || len(incomplete) > 0 {
+			t.Fatalf("got %v and %v, want a complete record", incomplete, err)
+		}
+		testkit.Must(t, os.Rename(n.dir+"/data", n.dir+"/new"))
+		n.startAgent(n.cfg)
+		if !n.holdsPods() {
+			t.Error("the old pod may start before the files have been read")
+		}
+
+		n.write(n.workload("db", "/data}", "/new}"))
+		time.Sleep(time.Second)
+		if _, err := n.api.CoreV1().Pods("default").Get(t.Context(), "db", metav1.GetOptions{}); err == nil || n.Applications()[0].Revision != 2 {
+			t.Errorf("got %+v and the error %v, want revision 2 without the old pod", n.Applications()[0], err)
+		}
+	})
+}
+
+func TestDownWithoutTheAgentHoldsAPodWithAClaim(t *testing.T) {
+	for name, isMoved := range map[string]bool{"nothing changes": false, "a move to a directory": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startHoldNode(t)
+				n.stopAgent()
+				files := n.workload("db", "hostPath: {path: "+n.dir+"/data}", "persistentVolumeClaim: {claimName: data}")
+				store := &revision.Store{Path: n.dir + "/" + storeFile}
+				records, err := store.Load(n.cfg.Parser)
+				testkit.Must(t, err)
+				records["db"].Active.Documents = []manifest.Document{files}
+				testkit.Must(t, store.Save(records))
+
+				if incomplete, err := RecordDown(t.Context(), n.dir, n.cfg.Parser); err != nil || len(incomplete) != 1 {
+					t.Fatalf("got %v and %v, want the record of db incomplete", incomplete, err)
+				}
+				n.startAgent(n.cfg)
+				if !n.holdsPods() {
+					t.Error("the old pod may start before the files have been read")
+				}
+
+				if isMoved {
+					files = n.workload("db")
+				}
+				n.write(files)
+				time.Sleep(time.Second)
+				_, err = n.api.CoreV1().Pods("default").Get(t.Context(), "db", metav1.GetOptions{})
+				if isDeleted := err != nil; n.holdsPods() || isDeleted != isMoved {
+					t.Errorf("got held %t and deleted %t, want the old pod deleted only after a move", n.holdsPods(), isDeleted)
+				}
+			})
+		})
+	}
 }

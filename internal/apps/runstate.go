@@ -73,7 +73,7 @@ func (a *application) setRun(next runState) {
 	if next != reviving && next != stopping { // the stop of one workload may return to reviving
 		a.revived = nil
 	}
-	if !a.isUnconfirmed() && next != stopping {
+	if next == following || next == stopped {
 		a.DownWorkloads = nil
 	}
 	if next == following {

@@ -46,6 +46,9 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		}
 	}
 
+	if a.isPaused() && len(a.DownWorkloads) > 0 {
+		c.confirmPaused(ctx, a)
+	}
 	if a.run == reviving {
 		return c.revive(ctx, a, snapshot)
 	}

@@ -123,6 +123,7 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 	return c.enter(a, next, func(r *revision.Record) {
 		if !isWhole {
 			r.StoppedWorkloads = append(without(r.StoppedWorkloads, only), only)
+			r.DownWorkloads = without(r.DownWorkloads, only)
 		}
 		// The stop includes the workloads of the fallback, whose data the active revision may not use.
 		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
@@ -166,12 +167,7 @@ func (a *application) collectStop() {
 // Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
 // It returns where the workloads have data.
 func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) ([]poddata.Location, error) {
-	s, err := c.cfg.Cluster.Snapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	stop, err := c.cfg.Checks.Data.PrepareStop(ctx, s)
+	stop, err := c.cfg.Checks.Data.PrepareStop(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +182,7 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 	var stops errgroup.Group
 	for key := range workloads {
 		stops.Go(func() error {
-			if s.HasRunningJob(key) {
+			if stop.Before.HasRunningJob(key) {
 				return c.patch(ctx, key, fmt.Sprintf(`{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, suspendedAnnotation))
 			}
 			return c.cfg.Applier.Delete(ctx, key)

@@ -121,7 +121,8 @@ func (a *application) describeMissing(missing []datacheck.Gone) (message, remedy
 
 // missingDataProblems returns why an application does not start, or none.
 func (a *application) missingDataProblems() []manifest.Problem {
-	if a.run != awaitingData || len(a.missing) == 0 {
+	isPausedAndHeld := a.isPaused() && len(a.DownWorkloads) > 0
+	if len(a.missing) == 0 || (a.run != awaitingData && !isPausedAndHeld) {
 		return nil
 	}
 	var user manifest.Key
@@ -130,12 +131,15 @@ func (a *application) missingDataProblems() []manifest.Problem {
 	}
 	message, remedy := a.describeMissing(a.missing)
 	hint := fmt.Sprintf("application %s is not started; %s", shellword.Prose(a.name), remedy)
+	if isPausedAndHeld {
+		hint += fmt.Sprintf("; it is paused, so its files apply only after %q", shellword.Command("holdfast resume", a.name))
+	}
 	return []manifest.Problem{a.placeOf(rollout.ObjectOf(user)).Problem(manifest.ReasonNotApplied, "", message, hint)}
 }
 
 // describeStart corrects the view of an application that waits for its data, unless a change is what it waits for.
 func (a *application) describeStart(view *control.Application) {
-	if view.State == string(revision.Held) || view.State == string(revision.Checking) {
+	if a.isPaused() || view.State == string(revision.Held) || view.State == string(revision.Checking) {
 		return
 	}
 	if problems := a.missingDataProblems(); len(problems) > 0 {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/metadata"
@@ -19,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
 // newCluster returns the access to the node with which edits are watched while they roll out.
@@ -139,35 +139,24 @@ func (l *failedLogs) tail(p health.Problem) (string, bool) {
 	return "", false
 }
 
-// downRecordTimeout bounds each of the two steps that record the data at "holdfast down", which a hung API or mount
-// must not prevent.
-const downRecordTimeout = 5 * time.Second
-
 // prepareDownRecord returns the function that records where the applications have data, once their pods have stopped.
-// A request with a deadline comes from a shutdown of the host, which records nothing: no operator moves data during it.
 func (a *agent) prepareDownRecord(ctx context.Context, step func(string)) (record func()) {
-	n, err := a.readyNode()
-	if _, isShutdown := ctx.Deadline(); isShutdown || err != nil || a.downRequested.Load() {
+	if a.downRequested.Load() {
 		return func() {}
 	}
-	attempt := func(f func(context.Context) error) bool {
-		ctx, cancel := context.WithTimeout(ctx, downRecordTimeout)
-		defer cancel()
-		err := f(ctx)
-		if err != nil {
-			step("cannot record where the applications have data, so the node will not notice if you move it: " + err.Error())
-		}
-		return err == nil
+	n, err := a.readyNode()
+	if err != nil {
+		return func() { teardown.RecordData(ctx, a.env.in, step) }
 	}
 
 	var save func(context.Context) error
-	isPrepared := attempt(func(ctx context.Context) (err error) {
+	isPrepared := teardown.AttemptRecord(ctx, step, func(ctx context.Context) (err error) {
 		save, err = n.sources.apps.PrepareDown(ctx)
 		return err
 	})
 	return func() {
 		if isPrepared {
-			attempt(save)
+			teardown.AttemptRecord(ctx, step, save)
 		}
 	}
 }

@@ -359,7 +359,7 @@ func TestOutdatedCopy(t *testing.T) {
 func TestGone(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/a=host:kept", "/b=host:moved", "/c=host:emptied", "/d=claim:deleted", "/e=host:unused", "/f=host:absent"))
 	n.shell("rm -r unused/table absent")
-	stop, err := n.checker.PrepareStop(t.Context(), &rollout.Snapshot{})
+	stop, err := n.checker.PrepareStop(t.Context())
 	testkit.Must(t, err)
 	stored := stop.DataOf(t.Context(), n.applied...)
 

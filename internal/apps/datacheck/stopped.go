@@ -12,14 +12,24 @@ import (
 // A Stop finds out where workloads have data once they have stopped. It has read the API before that, because
 // "holdfast down" stops the API first.
 type Stop struct {
+	// Before has the workloads while they still ran.
+	Before  *rollout.Snapshot
 	volumes *volumeView
-	before  *rollout.Snapshot
 }
 
-// PrepareStop returns a Stop. before has the workloads while they still run.
-func (c *Checker) PrepareStop(ctx context.Context, before *rollout.Snapshot) (Stop, error) {
+// PrepareStop returns a Stop. It must be called while the workloads still run.
+func (c *Checker) PrepareStop(ctx context.Context) (Stop, error) {
+	before, err := c.Cluster.Snapshot(ctx)
+	if err != nil {
+		return Stop{}, err
+	}
 	volumes, err := c.readVolumes(ctx, nil)
-	return Stop{volumes: volumes, before: before}, err
+	return Stop{Before: before, volumes: volumes}, err
+}
+
+// StopWithoutAPI returns a Stop that finds no data in claims, because only the API has their directories.
+func StopWithoutAPI() Stop {
+	return Stop{Before: &rollout.Snapshot{}, volumes: &volumeView{checker: &Checker{}}}
 }
 
 // DataOf returns where stopped workloads have data. It may wait for a dead mount.
@@ -30,7 +40,7 @@ func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) (data 
 				continue
 			}
 			// A running pod keeps its directory when that is renamed. Without a pod, the directory may never have existed.
-			if found := s.volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && s.before.HasReadyPod(d.Key)) {
+			if found := s.volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && s.Before.HasReadyPod(d.Key)) {
 				data = append(data, m.Location)
 			}
 		}

@@ -118,8 +118,8 @@ type Record struct {
 	// StoppedData are the claims and directories that had files when the application was stopped, or the node was taken
 	// down. If the owner moves one away, the application does not start on the old path. The next start clears the list.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
-	// DownWorkloads are the workloads that had such files at "holdfast down". They still exist in the API, unlike
-	// after a stop, so the kubelet holds their pods until StoppedData has been checked.
+	// DownWorkloads are the workloads that may have had such files at "holdfast down". They still exist in the API,
+	// unlike after a stop, so the kubelet holds their pods until StoppedData has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
 	// AwaitedVolumes need a fresh copy of the data before an edit may switch to them, even if they have files. They are
 	// the destinations of held edits, and the volumes that a move or a rollback has left. [Record.Awaited] adds the

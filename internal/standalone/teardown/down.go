@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/network/serviceproxy"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
@@ -119,6 +120,10 @@ func Down(ctx context.Context, in *instance.Instance, step func(string)) error {
 		return err
 	}
 	err = DownLocked(ctx, in, step)
+	// An agent that "holdfast down" has stopped has made the record already.
+	if last, _ := lastrun.Read(in.Root); err == nil && last.End != lastrun.Down {
+		RecordData(ctx, in, step)
+	}
 	return errors.Join(err, release())
 }
 
