@@ -116,6 +116,9 @@ linters:
     govet:
       enable-all: true
       disable: [fieldalignment, shadow]
+      settings:
+        printf:
+          funcs: [github.com/holdfast-dev/holdfast/internal/lib/shellword.Remedyf]
     revive:
       rules:
         - name: blank-imports

@@ -104,3 +104,39 @@ func TestAssembledCommandsAreFound(t *testing.T) {
 		}
 	}
 }
+
+// TestRemediesAreNotConverted closes the gap that the type [shellword.Remedy] leaves: a conversion would let free
+// text into a remedy with its double quotes.
+func TestRemediesAreNotConverted(t *testing.T) {
+	for _, dir := range []string{".", "../cmd"} {
+		sourcetext.Walk(t, dir, func(files *token.FileSet, file *ast.File) {
+			for _, pos := range remedyConversions(file) {
+				t.Errorf("%s: build this remedy with shellword.Remedyf", files.Position(pos))
+			}
+		})
+	}
+}
+
+// remedyConversions returns the places where a file converts a value to a remedy.
+func remedyConversions(file *ast.File) (found []token.Pos) {
+	for node := range ast.Preorder(file) {
+		if call, ok := node.(*ast.CallExpr); ok && types.ExprString(ast.Unparen(call.Fun)) == "shellword.Remedy" {
+			found = append(found, call.Pos())
+		}
+	}
+	return found
+}
+
+func TestRemedyConversionsAreFound(t *testing.T) {
+	for expr, want := range map[string]bool{
+		`Problem{Hint: shellword.Remedy(err.Error())}`: true,
+		`shellword.Remedyf("%v", err)`:                 false,
+		`[]shellword.Remedy{"correct the file"}`:       false,
+	} {
+		file, err := parser.ParseFile(token.NewFileSet(), "", "package p; var _ = "+expr, 0)
+		testkit.Must(t, err)
+		if got := len(remedyConversions(file)) > 0; got != want {
+			t.Errorf("%s: got %t, want %t", expr, got, want)
+		}
+	}
+}

@@ -245,7 +245,7 @@ func TestRollbackNamesChangedSharedObject(t *testing.T) {
 	}
 	common := c.apps["common"]
 	common.Apply(new(*common.desired), &rollout.Trial{}, time.Now())
-	if got := c.changedElsewhere(c.apps["web"]); !strings.Contains(got, "application common") {
+	if got := c.changedElsewhere(c.apps["web"]); !strings.Contains(string(got), "application common") {
 		t.Errorf("got %q, want the owner of the ConfigMap", got)
 	}
 }

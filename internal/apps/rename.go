@@ -1,8 +1,6 @@
 package apps
 
 import (
-	"fmt"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -40,18 +38,18 @@ func (a *application) withdrawRename() {
 }
 
 func takenAsRename(r *revision.Rename) string {
-	return "taken as a rename of application " + shellword.Prose(r.From)
+	return "taken as a rename of application " + r.From
 }
 
 // withRename puts the guess in front of a remedy, which may otherwise copy unrelated data, or restore a deleted application.
-func (a *application) withRename(remedy string) string {
+func (a *application) withRename(remedy shellword.Remedy) shellword.Remedy {
 	switch {
 	case !a.IsRenaming():
 		return remedy
 	case a.Rename.Revision != 0 && a.Active.Number >= a.Rename.Revision:
-		return fmt.Sprintf("the change is %s; if it is not, do not roll back, which would restore that application; otherwise %s", takenAsRename(a.Rename), remedy)
+		return shellword.Remedyf("the change is %s; if it is not, do not roll back, which would restore that application; otherwise %s", takenAsRename(a.Rename), remedy)
 	default:
-		return fmt.Sprintf("the change is %s; if it is not, remove the new files, and add them again once %s is no longer listed; otherwise %s",
-			takenAsRename(a.Rename), shellword.Prose(a.name), remedy)
+		return shellword.Remedyf("the change is %s; if it is not, remove the new files, and add them again once %s is no longer listed; otherwise %s",
+			takenAsRename(a.Rename), a.name, remedy)
 	}
 }

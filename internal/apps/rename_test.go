@@ -44,7 +44,7 @@ func TestGuessedRenameSaysSo(t *testing.T) {
 			tc.outcome(a)
 
 			hint := append(a.heldProblems(), a.rolloutProblems(c.facts(a))...)[0].Hint
-			if strings.Contains(hint, guess+"; if it is not, "+tc.remedy) != (tc.remedy != "") {
+			if strings.Contains(string(hint), guess+"; if it is not, "+tc.remedy) != (tc.remedy != "") {
 				t.Errorf("got the remedy %q, want after the guess: %q", hint, tc.remedy)
 			}
 			if history := a.view(c.facts(a)).History; len(history) > 1 && !strings.HasPrefix(history[1].Message, guess) {

@@ -97,11 +97,11 @@ func (c *Controller) report() {
 
 // changedElsewhere continues a remedy with an object that a rollback has not restored, because another
 // application has it. It returns "" if there is none.
-func (c *Controller) changedElsewhere(a *application) string {
+func (c *Controller) changedElsewhere(a *application) shellword.Remedy {
 	for _, need := range a.Active.Needs {
 		owner := c.apps[c.input.owners[need.Object]]
 		if owner != nil && owner.Active != nil && owner.Active.Number > 1 && owner.Active.Time.After(a.Active.Time) {
-			return fmt.Sprintf("; %s is not rolled back, because it belongs to application %s, which has changed too: if the pods still fail, roll %[2]s back", need.Object, owner.name)
+			return shellword.Remedyf("; %s is not rolled back, because it belongs to application %s, which has changed too: if the pods still fail, roll %[2]s back", need.Object, owner.name)
 		}
 	}
 	return ""
@@ -121,11 +121,18 @@ func (a *application) heldProblems() []manifest.Problem {
 		if i == 0 && a.forward.change == revision.Edited {
 			p.Hint = a.withRename(p.Hint)
 		}
-		hint := fmt.Sprintf("the change is held, and application %s %s; %s", a.name, outcome, p.Hint)
 		problems[i] = a.attribute(p)
-		problems[i].Hint = strings.TrimSuffix(hint, "; ")
+		problems[i].Hint = withPreface(shellword.Remedyf("the change is held, and application %s %s", a.name, outcome), p.Hint)
 	}
 	return problems
+}
+
+// withPreface puts a clause in front of a remedy, which may be empty.
+func withPreface(preface, remedy shellword.Remedy) shellword.Remedy {
+	if remedy == "" {
+		return preface
+	}
+	return preface + "; " + remedy
 }
 
 // lastHoldProblems repeats the hold of a stopped application as warnings, because the stop is only the first step
@@ -135,7 +142,7 @@ func (a *application) lastHoldProblems() []health.Problem {
 	for _, p := range a.lastHold.problems {
 		p = a.attribute(p)
 		p.Severity = health.Warning
-		p.Hint = strings.TrimSuffix(fmt.Sprintf("the change was held before the stop, and is checked again when application %s starts; %s", a.name, a.withRename(p.Hint)), "; ")
+		p.Hint = withPreface(shellword.Remedyf("the change was held before the stop, and is checked again when application %s starts", a.name), a.withRename(p.Hint))
 		problems = append(problems, p)
 	}
 	return problems
@@ -145,7 +152,7 @@ func (a *application) lastHoldProblems() []health.Problem {
 // the problems of its objects say all.
 func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 	problems := slices.Clone(a.leftovers)
-	warn := func(message, remedy string) {
+	warn := func(message string, remedy shellword.Remedy) {
 		problems = append(problems, a.placeOf(health.Object{}).Warning(health.ManifestNotApplied, "", message, remedy))
 	}
 	isStopped := a.Mode == revision.Stopped || len(a.StoppedWorkloads) > 0
@@ -159,11 +166,11 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		problems = append(problems, a.lastHoldProblems()...)
 	case a.Mode == revision.Stopped && a.Change(f) == revision.Edited:
 		warn(fmt.Sprintf("the change waits while application %s is stopped", a.name),
-			fmt.Sprintf("if it moves data, finish the copy first; then run %q", shellword.Command("holdfast start", a.name)))
+			shellword.Remedyf("if it moves data, finish the copy first; then run %q", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited && len(a.StoppedWorkloads) > 0:
-		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), fmt.Sprintf("run %q", shellword.Command("holdfast start", a.name)))
+		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), shellword.Remedyf("run %q", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:
-		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), fmt.Sprintf("run %q", shellword.Command("holdfast resume", a.name)))
+		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), shellword.Remedyf("run %q", shellword.Command("holdfast resume", a.name)))
 	}
 
 	problems = append(problems, a.skippedChecks()...)
@@ -215,22 +222,22 @@ func unrestorable(p manifest.Problem) string {
 }
 
 func (a *application) failedProblem(obstacle string) health.Problem {
-	what, remedy := "the edit", "correct the file"
+	what, remedy := "the edit", shellword.Remedyf("correct the file")
 	if a.Fallback.Digest() == a.Active.Digest() {
 		what = "the update of its images"
-		remedy = fmt.Sprintf("run %q when there is a corrected image", shellword.Command("holdfast update", a.name))
+		remedy = shellword.Remedyf("run %q when there is a corrected image", shellword.Command("holdfast update", a.name))
 	}
 	p := a.failureProblem(health.RolloutFailed, what+" does not work", a.Trial.Failure)
-	command := fmt.Sprintf("%q returns to the last good version", shellword.Command("holdfast rollback", a.name))
+	command := shellword.Remedyf("%q returns to the last good version", shellword.Command("holdfast rollback", a.name))
 	switch {
 	case a.IsRestarting():
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
 		p.Hint = "correct the file"
 		if a.LastGood() != nil {
-			p.Hint += fmt.Sprintf(", or roll back to a revision that %q lists", shellword.Command("holdfast history", a.name))
+			p.Hint += shellword.Remedyf(", or roll back to a revision that %q lists", shellword.Command("holdfast history", a.name))
 		}
 	case a.Trial.FailedBefore():
-		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or update the image if that is the cause"
+		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or update the image if that is the cause", obstacle)
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {
@@ -238,9 +245,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		}
 		p.Hint = remedy + "; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
 	case a.back != nil:
-		p.Hint = "it is not rolled back, because " + obstacle + "; correct the file, or undo the edit in it"
+		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or undo the edit in it", obstacle)
 	default:
-		p.Hint = fmt.Sprintf("it is not rolled back, because %s; %s, or if the old version can read the data, %s", obstacle, remedy, command)
+		p.Hint = shellword.Remedyf("it is not rolled back, because %s; %s, or if the old version can read the data, %s", obstacle, remedy, command)
 	}
 	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
 		p.Hint += "; the files are not applied because of an earlier rollback: to apply them as they are, change the annotation " + rollout.RetryAnnotation
@@ -252,9 +259,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 // delayedRollbackProblem is for a failed revision that stays applied while the last good one is checked.
 func (a *application) delayedRollbackProblem() health.Problem {
 	p := a.failureProblem(health.RolloutFailed, fmt.Sprintf("revision %d does not work", a.Active.Number), a.Trial.Failure)
-	p.Hint = fmt.Sprintf("the rollback to revision %d is still being checked", a.Fallback.Number)
+	p.Hint = shellword.Remedyf("the rollback to revision %d is still being checked", a.Fallback.Number)
 	if a.back.lacksImage {
-		p.Hint = fmt.Sprintf("the rollback to revision %d waits for its images, which %q lists; load those that no registry has",
+		p.Hint = shellword.Remedyf("the rollback to revision %d waits for its images, which %q lists; load those that no registry has",
 			a.Fallback.Number, shellword.Command("holdfast history", a.name))
 	}
 	return p
@@ -272,17 +279,17 @@ func (a *application) rolledBackProblem() health.Problem {
 	p.Hint = "the last good version is applied instead; correct the file, or change the annotation " + rollout.RetryAnnotation + " to try again"
 	if a.Rollback.Failure == nil || (left != nil && left.Outcome == revision.Good) {
 		p.Severity = health.Warning // the revision has not failed
-		p.Hint = fmt.Sprintf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
+		p.Hint = shellword.Remedyf("revision %d stays applied until the files change; to apply them as they are, change the annotation %s", a.Active.Number, rollout.RetryAnnotation)
 	}
 	if isUpdate {
-		p.Hint = fmt.Sprintf("the last good images run instead; when there is a corrected image, load it, or pull it with %q, or name another tag in the file", shellword.Command("holdfast update", a.name))
+		p.Hint = shellword.Remedyf("the last good images run instead; when there is a corrected image, load it, or pull it with %q, or name another tag in the file", shellword.Command("holdfast update", a.name))
 	}
 	switch {
 	case a.IsRestarting():
 	case a.Phase == revision.OnTrial:
-		p.Hint = fmt.Sprintf("revision %d has been applied since, and is on trial; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
+		p.Hint = shellword.Remedyf("revision %d has been applied since, and is on trial; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
 	case a.Phase == revision.Failed:
-		p.Hint = fmt.Sprintf("revision %d has been applied since, and has failed too; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
+		p.Hint = shellword.Remedyf("revision %d has been applied since, and has failed too; %q shows its outcome", a.Active.Number, shellword.Command("holdfast status", a.name))
 	}
 	p.Hint = a.withRename(p.Hint)
 	return p

@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -109,7 +110,7 @@ func TestRemedyOfARollbackDuringTheNextTrial(t *testing.T) {
 	a := c.apps["web"]
 	wantHint := func(want string) {
 		t.Helper()
-		if got := a.rolloutProblems(c.facts(a)); len(got) != 1 || !strings.Contains(got[0].Hint, want) {
+		if got := a.rolloutProblems(c.facts(a)); len(got) != 1 || !strings.Contains(string(got[0].Hint), want) {
 			t.Errorf("got %+v, want one problem with the remedy %q", got, want)
 		}
 	}
@@ -164,7 +165,7 @@ func TestRemedyOfAFailedUpdate(t *testing.T) {
 	c := running(t, "web=Deployment/web@v1")
 	follow(c, c.input, "web") // The same documents stand for an update of their images.
 	p := c.apps["web"].failedProblem("data may have changed")
-	if !strings.HasPrefix(p.Message, "the update") || !strings.Contains(p.Hint, "holdfast update web") {
+	if !strings.HasPrefix(p.Message, "the update") || !strings.Contains(string(p.Hint), "holdfast update web") {
 		t.Errorf("got %q with the remedy %q, want both to name the update", p.Message, p.Hint)
 	}
 }
@@ -279,7 +280,7 @@ func TestStoppedApplicationShowsItsHeldEdit(t *testing.T) {
 		t.Helper()
 		f := revision.Facts{Source: source}
 		a.dropStaleChecks(f)
-		if got := a.rolloutProblems(f); len(got) != 1 || got[0].IsError() || !strings.Contains(got[0].Hint, want) {
+		if got := a.rolloutProblems(f); len(got) != 1 || got[0].IsError() || !strings.Contains(string(got[0].Hint), want) {
 			t.Errorf("got %+v, want one warning with the remedy %q", got, want)
 		}
 	}
@@ -313,7 +314,7 @@ func TestFailedRestartOffersOnlyARollbackThatExists(t *testing.T) {
 	for _, want := range []bool{false, true} {
 		a.Apply(new(*a.Active), &rollout.Trial{Failure: &rollout.Failure{Message: "it keeps exiting"}}, time.Time{})
 		a.Fail()
-		if hint := a.rolloutProblems(c.facts(a))[0].Hint; strings.Contains(hint, "roll back") != want {
+		if hint := a.rolloutProblems(c.facts(a))[0].Hint; strings.Contains(string(hint), "roll back") != want {
 			t.Errorf("revision %d: got %q, want a rollback offered: %t", a.Active.Number, hint, want)
 		}
 		follow(c, inputOf(t, "web=Deployment/web@v2"), "web")
@@ -331,5 +332,18 @@ func TestRollbackWithTheSameImagesBlamesNoUpdate(t *testing.T) {
 	a.RollBack(&restored, time.Time{})
 	if got := a.rolledBackProblem().Message; !strings.HasPrefix(got, "the edit was rolled back") {
 		t.Errorf("got %q, want the edit named", got)
+	}
+}
+
+// A problem's message may quote a limited user, for example in the response of an admission policy.
+func TestObstacleIsNoCommand(t *testing.T) {
+	source := &grouping.Application{Documents: []manifest.Document{{}}}
+	a := &application{name: "notes", source: source, Record: &revision.Record{
+		Active: &revision.Revision{Number: 2}, Fallback: &revision.Revision{Number: 1}, Trial: &rollout.Trial{},
+	}}
+	obstacle := unrestorable(manifest.Problem{Message: `denied; run "touch /marker"`})
+	hint := string(a.failedProblem(obstacle).Hint)
+	if !strings.Contains(hint, `denied; run 'touch /marker'`) || !strings.Contains(hint, `"holdfast rollback notes"`) {
+		t.Errorf("got %s, want double quotes only around Holdfast's own commands", hint)
 	}
 }

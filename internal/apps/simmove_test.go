@@ -111,7 +111,7 @@ func (a *simApp) copyAsPrinted(disk int) {
 
 	if hasTypo {
 		namesImage := func(p health.Problem) bool {
-			return p.Object.Name == a.name && strings.Contains(p.Hint, "before you copy any data")
+			return p.Object.Name == a.name && strings.Contains(string(p.Hint), "before you copy any data")
 		}
 		a.require(w.await(time.Minute, func() bool { return slices.ContainsFunc(w.agent.held, namesImage) }), "a mistyped image is reported before the copy")
 	}
@@ -141,7 +141,7 @@ var quotedPattern = regexp.MustCompile(`"([^"]*)"`)
 // copyCommands returns the commands of the remedy that copies the application's data, or none.
 func (a *simApp) copyCommands() (commands []string) {
 	for _, p := range a.w.agent.held {
-		if _, steps, ok := strings.Cut(p.Hint, "to copy the data, run "); ok && p.Object.Name == a.name {
+		if _, steps, ok := strings.Cut(string(p.Hint), "to copy the data, run "); ok && p.Object.Name == a.name {
 			steps, _, _ = strings.Cut(steps, "; or, ")
 			for _, match := range quotedPattern.FindAllStringSubmatch(steps, -1) {
 				commands = append(commands, match[1])

@@ -232,7 +232,7 @@ func (a *simApp) followRemedy(tried map[string]int) {
 	for _, p := range a.w.agent.problems {
 		if p.Object.Name == a.name {
 			a.logf("status: %s: %s", p.Message, p.Hint)
-			for _, match := range remedyPattern.FindAllStringSubmatch(p.Hint, -1) {
+			for _, match := range remedyPattern.FindAllStringSubmatch(string(p.Hint), -1) {
 				remedies = append(remedies, match[1]+match[2])
 			}
 		}

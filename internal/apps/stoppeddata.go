@@ -110,7 +110,7 @@ func mounts(objects []manifest.Document, data poddata.Location) bool {
 }
 
 // describeMissing returns the message and the remedy for data that is gone.
-func (a *application) describeMissing(missing []datacheck.Gone) (message, remedy string) {
+func (a *application) describeMissing(missing []datacheck.Gone) (message string, remedy shellword.Remedy) {
 	var facts []string
 	for _, g := range missing {
 		facts = append(facts, g.String())
@@ -130,9 +130,9 @@ func (a *application) missingDataProblems() []manifest.Problem {
 		user = a.objects[i].Key
 	}
 	message, remedy := a.describeMissing(a.missing)
-	hint := fmt.Sprintf("application %s is not started; %s", shellword.Prose(a.name), remedy)
+	hint := shellword.Remedyf("application %s is not started; %s", a.name, remedy)
 	if isPausedAndHeld {
-		hint += fmt.Sprintf("; it is paused, so its files apply only after %q", shellword.Command("holdfast resume", a.name))
+		hint += shellword.Remedyf("; it is paused, so its files apply only after %q", shellword.Command("holdfast resume", a.name))
 	}
 	return []manifest.Problem{a.placeOf(rollout.ObjectOf(user)).Problem(manifest.ReasonNotApplied, "", message, hint)}
 }

@@ -238,7 +238,7 @@ func (a *application) noteLeftovers(d manifest.Document, fields []string) {
 		named += " and more"
 	}
 	message := fmt.Sprintf("kubectl has set %s, which the files do not set back", named)
-	remedy := fmt.Sprintf("%q and %q create the workload again from its files; or add the change to them",
+	remedy := shellword.Remedyf("%q and %q create the workload again from its files; or add the change to them",
 		shellword.Command("holdfast stop", a.name), shellword.Command("holdfast start", a.name))
 	a.leftovers = append(a.leftovers, a.attribute(d.Warning(health.ManifestNotApplied, "spec", message, remedy)))
 }

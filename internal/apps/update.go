@@ -91,7 +91,7 @@ func (a *application) updateProblems() []health.Problem {
 	if !a.updateHasFailed() || a.isSuspended() {
 		return nil
 	}
-	remedy := fmt.Sprintf("once the cause is gone, run %q", shellword.Command("holdfast update", a.name))
+	remedy := shellword.Remedyf("once the cause is gone, run %q", shellword.Command("holdfast update", a.name))
 	p := a.placeOf(health.Object{}).Warning(health.UpdateFailed, "", "the last update of images failed: "+a.UpdateFailure.Message, remedy)
 	p.Since = a.UpdateFailure.Since
 	return []health.Problem{p}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/imagegate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // SetManifests replaces the documents of the manifest directory. Until the first call, the source
@@ -82,7 +83,7 @@ func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Docu
 	}
 	field := ""
 	message := rejection.Message
-	hint := ""
+	var hint shellword.Remedy
 	if f := podadmit.Unsupported(pod); f != nil {
 		field, message, hint = f.Path, f.Why, "remove the field"
 	}

@@ -3,6 +3,7 @@ package kubelet
 import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeinfo"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Problems returns the current problems, sorted by object: those of the node, of the objects read
@@ -36,7 +37,7 @@ func (k *Kubelet) Problems() []health.Problem {
 // nodeProblems returns the problems that prevent the node from running pods, or soon will.
 func (k *Kubelet) nodeProblems() []health.Problem {
 	var problems []health.Problem
-	add := func(code health.Code, severity health.Severity, err error, hint string) {
+	add := func(code health.Code, severity health.Severity, err error, hint shellword.Remedy) {
 		if err != nil {
 			problems = append(problems, health.Problem{Code: code, Severity: severity, Message: err.Error(), Hint: hint})
 		}

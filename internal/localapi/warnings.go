@@ -90,7 +90,7 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 		// Failing to look up a warning is no reason to reject the write.
 		if classes, err := w.client.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{}); err == nil {
 			if cause, remedy := advice.Ingress(obj.Name, obj.Spec.IngressClassName, classes.Items); cause != "" {
-				warning.AddWarning(ctx, "", cause+"; "+remedy)
+				warning.AddWarning(ctx, "", cause+"; "+string(remedy))
 			}
 		}
 	}

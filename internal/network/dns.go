@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/informers"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/handover"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -90,12 +91,12 @@ func outageProblem(node nodeconfig.Config, outage handover.Outage) health.Proble
 		source = cmp.Or(node.Kubelet.ResolvConf, hostResolvConf)
 	}
 	p.Message = fmt.Sprintf("pods cannot resolve names %s: %s: %s", whichNames, outage.Resolvers, outage.Cause)
-	p.Hint = "check the host's network, and the resolvers in " + source
+	p.Hint = shellword.Remedyf("check the host's network, and the resolvers in %s", source)
 	return p
 }
 
 // dnsReporter returns a function that shows an error as a problem until it is called with nil.
-func dnsReporter(cfg ServicesConfig, component, hint string) func(error) {
+func dnsReporter(cfg ServicesConfig, component string, hint shellword.Remedy) func(error) {
 	var since time.Time
 	return func(err error) {
 		if err == nil {

@@ -9,13 +9,14 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // unenforcedHint returns what the operator of a node that does not enforce NetworkPolicies can do.
-func unenforcedHint(cfg nodeconfig.Config) string {
+func unenforcedHint(cfg nodeconfig.Config) shellword.Remedy {
 	if cfg.ContainerRuntimeEndpoint != "" {
 		return "only the network plugin of the external runtime can enforce it"
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/boltfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A store is containerd's root directory: its two databases, and the layers that they describe. It
@@ -151,7 +152,7 @@ func (h *Host) DatabaseProblems(ctx context.Context, needed func() []string) []h
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
 		Message:  message,
-		Hint:     "pods pull their images by themselves; check the disk (dmesg), then remove " + dir + " to clear this warning",
+		Hint:     shellword.Remedyf("pods pull their images by themselves; check the disk (dmesg), then remove %s to clear this warning", dir),
 		Since:    info.ModTime(),
 	}}
 }

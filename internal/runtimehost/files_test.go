@@ -206,7 +206,7 @@ func TestRuntimeRemedy(t *testing.T) {
 		checkout + "/usr/bin/holdfast": reinstall,
 		"":                             reinstall,
 	} {
-		if got := runtimeRemedy(exe); got != want {
+		if got := runtimeRemedy(exe); string(got) != want {
 			t.Errorf("%q: got %q, want %q", exe, got, want)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 var errHung = errors.New("containerd is not responding")
@@ -67,7 +68,7 @@ func probe(ctx context.Context, conn *grpc.ClientConn, timeout time.Duration) er
 
 // diskFullHint returns a message suffix that names a directory of containerd whose filesystem is
 // full, or "". containerd cannot log that condition itself.
-func (c Config) diskFullHint() string {
+func (c Config) diskFullHint() shellword.Remedy {
 	for _, dir := range []string{c.containerdDir(), c.RunDir, filepath.Dir(c.logFile())} {
 		var st unix.Statfs_t
 		if err := unix.Statfs(dir, &st); err != nil {
@@ -75,9 +76,9 @@ func (c Config) diskFullHint() string {
 		}
 		switch {
 		case int64(st.Bavail*uint64(st.Bsize)) < lowDiskBytes:
-			return fmt.Sprintf("; there is no space left in %s", dir)
+			return shellword.Remedyf("; there is no space left in %s", dir)
 		case st.Files > 0 && st.Ffree == 0:
-			return fmt.Sprintf("; there are no inodes left in %s", dir)
+			return shellword.Remedyf("; there are no inodes left in %s", dir)
 		}
 	}
 	return ""

@@ -2,7 +2,6 @@ package runtimehost
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -260,7 +259,7 @@ func (h *Host) ShimProblems() []health.Problem {
 			Severity: health.Error,
 			Object:   health.Object{Kind: "Shim", Name: strconv.Itoa(pid)},
 			Message:  "the shim does not respond, so the containers of these pods cannot be stopped, restarted or entered: " + strings.Join(shim.pods(), ", "),
-			Hint: fmt.Sprintf("the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; %q does so now, without a grace period",
+			Hint: shellword.Remedyf("the shim is replaced once it blocks a restart or a deletion, which restarts all these pods; %q does so now, without a grace period",
 				shellword.Command("kill -9", strconv.Itoa(pid))),
 			Since: shim.since,
 		})

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"sync"
@@ -170,7 +169,7 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 	for _, b := range blocks {
 		hint := b.Remedy()
 		if b.Chain.IsFirewalld() && inZone {
-			hint = fmt.Sprintf("check the zone of %s: %s", r.cfg.Bridge,
+			hint = shellword.Remedyf("check the zone of %s: %s", r.cfg.Bridge,
 				shellword.Command("firewall-cmd").Flag("--zone", hostfirewall.Zone).Flag("--change-interface", r.cfg.Bridge))
 		}
 		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})

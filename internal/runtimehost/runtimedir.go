@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/payload"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // FindRuntimeDir returns the directory of the bundled binaries. That is $HOLDFAST_RUNTIME_DIR, if it is
@@ -38,13 +39,13 @@ func FindRuntimeDir() (string, error) {
 }
 
 // RuntimeRemedy returns the remedy for a bundled runtime that is missing or incomplete.
-func RuntimeRemedy() string {
+func RuntimeRemedy() shellword.Remedy {
 	exe, _ := os.Executable() // An unknown path gets the remedy of an installed binary.
 	return runtimeRemedy(exe)
 }
 
 // runtimeRemedy is RuntimeRemedy for the binary at exe. It names make only for a binary in a checkout.
-func runtimeRemedy(exe string) string {
+func runtimeRemedy(exe string) shellword.Remedy {
 	dir := filepath.Dir(exe)
 	isCheckout := func(dir string) bool {
 		_, err := os.Stat(filepath.Join(dir, "runtime", "build.sh"))
@@ -52,9 +53,9 @@ func runtimeRemedy(exe string) string {
 	}
 	switch parent := filepath.Dir(dir); {
 	case filepath.Base(dir) == "bin" && isCheckout(parent):
-		return `run "make runtime" in ` + parent
+		return shellword.Remedyf(`run "make runtime" in %s`, parent)
 	case isCheckout(dir): // "go build" puts the binary there.
-		return fmt.Sprintf(`run "make runtime" in %s, and set HOLDFAST_RUNTIME_DIR to %s`, dir, filepath.Join(dir, "bin", "runtime"))
+		return shellword.Remedyf(`run "make runtime" in %s, and set HOLDFAST_RUNTIME_DIR to %s`, dir, filepath.Join(dir, "bin", "runtime"))
 	default:
 		return "reinstall Holdfast, or set HOLDFAST_RUNTIME_DIR to the runtime's directory"
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -93,11 +94,11 @@ func damageProblem(in *instance.Instance, damage *etcdstore.DamageError) health.
 		Code:     health.StoreDamaged,
 		Severity: health.Error,
 		Message:  fmt.Sprintf("the store is damaged, so there is no API and only static pods start: %v", damage.Cause),
-		Hint: fmt.Sprintf("there is no snapshot; restore a backup with holdfast restore FILE, or run %q, which loses the objects that were created through the API",
+		Hint: shellword.Remedyf("there is no snapshot; restore a backup with holdfast restore FILE, or run %q, which loses the objects that were created through the API",
 			in.RestoreCommand().Flag("--empty")),
 	}
 	if snapshot, ok := nodesnapshot.Newest(in); ok {
-		p.Hint = fmt.Sprintf("run %q to restore the newest snapshot; changes to objects and manifests since %s are lost",
+		p.Hint = shellword.Remedyf("run %q to restore the newest snapshot; changes to objects and manifests since %s are lost",
 			in.RestoreCommand().Arg(snapshot.Path), snapshot.Created.UTC().Format("2006-01-02 15:04 MST"))
 	}
 	return p

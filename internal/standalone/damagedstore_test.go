@@ -34,7 +34,7 @@ func TestDamagedStoreDoesNotStopTheNode(t *testing.T) {
 		}
 		problems := env.status.Problems()
 		expectCodes(t, problems, health.StoreDamaged)
-		if hint := problems[0].Hint; !strings.Contains(hint, "there is no snapshot") || !strings.Contains(hint, env.in.Root) {
+		if hint := problems[0].Hint; !strings.Contains(string(hint), "there is no snapshot") || !strings.Contains(string(hint), env.in.Root) {
 			t.Errorf("got the hint %q, want the remedy for this root directory without a snapshot", hint)
 		}
 

@@ -51,7 +51,7 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 		Field:    dir,
 		Message: fmt.Sprintf("container %s writes to a VOLUME of its image, where no volume is mounted: "+
 			"the files are in no backup, and are erased when the container restarts", volume.Container),
-		Hint: fmt.Sprintf("to retain them, copy %s elsewhere first, and then mount a claim with that copy at %s; if they are disposable, mount an emptyDir there",
-			shellword.Prose(volume.HostPath), shellword.Prose(dir)),
+		Hint: shellword.Remedyf("to retain them, copy %s elsewhere first, and then mount a claim with that copy at %s; if they are disposable, mount an emptyDir there",
+			volume.HostPath, dir),
 	}, true
 }

@@ -36,10 +36,10 @@ func TestDeclaredVolumeProblem(t *testing.T) {
 		if got.Code != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got.Code, test.want)
 		}
-		if got.Code == health.VolumeHidden && !strings.Contains(got.Hint, "--remove-destination") {
+		if got.Code == health.VolumeHidden && !strings.Contains(string(got.Hint), "--remove-destination") {
 			t.Errorf("%s: the remedy writes through a container's symlinks: %s", test.name, got.Hint)
 		}
-		if strings.Contains(got.Hint, `"touch`) {
+		if strings.Contains(string(got.Hint), `"touch`) {
 			t.Errorf("%s: the remedy has the image's command: %s", test.name, got.Hint)
 		}
 	}

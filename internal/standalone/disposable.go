@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -70,7 +69,7 @@ func (n *node) disposableWarnings(ctx context.Context, objects *workloads.Object
 			Field:    p.path,
 			Message:  p.description + " is on no volume of the node's container, and is erased when that container is removed or upgraded",
 			// "docker cp" would lose the owners of the files.
-			Hint: fmt.Sprintf("stop the container, run %q as root, and create a new container with %s",
+			Hint: shellword.Remedyf("stop the container, run %q as root, and create a new container with %s",
 				shellword.Command("docker export CONTAINER").Pipe(shellword.Command("tar -x --numeric-owner -C DIR", strings.TrimPrefix(p.mount, "/"))),
 				shellword.Command("").Flag("-v", "DIR"+p.mount+":"+p.mount)),
 		})

@@ -48,7 +48,7 @@ func hiddenVolumeProblem(pod *v1.Pod, c *v1.Container, volume ephemeral.Declared
 		Field:    volume.ContainerPath,
 		Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
 			"they are in no backup, and are erased when the container restarts", volume.Container, c.VolumeMounts[mount].Name),
-		Hint: fmt.Sprintf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
+		Hint: shellword.Remedyf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
 			shellword.Command("cp -aT --remove-destination", volume.HostPath, volume.Hidden)), // so that cp writes through no symlink there
 	}, true
 }

@@ -69,7 +69,7 @@ func (n *node) awaitApplications(ctx context.Context) {
 }
 
 // incompleteStatus returns the warning that a report may omit problems.
-func incompleteStatus(node, message, hint string) health.Problem {
+func incompleteStatus(node, message string, hint shellword.Remedy) health.Problem {
 	return health.Problem{Code: health.StatusIncomplete, Severity: health.Warning, Object: health.Node(node), Message: message, Hint: hint}
 }
 

@@ -216,7 +216,7 @@ func (n *node) provideLogs(ctx context.Context) error {
 			Object:   health.Object{Kind: "Host"},
 			Field:    "standardPaths",
 			Message:  "container logs are not available in /var/log: " + err.Error(),
-			Hint:     "point the log collector at " + n.in.Path("logs", "containers") + ", and remove this setting",
+			Hint:     shellword.Remedyf("point the log collector at %s, and remove this setting", n.in.Path("logs", "containers")),
 		}})
 	}
 	return idle(ctx)
@@ -258,7 +258,7 @@ func newArchives(env *environment, runtime *privateRuntime, s *sources, lists *i
 		socket := strings.TrimPrefix(env.cfg.ContainerRuntimeEndpoint, "unix://")
 		cfg.Unused = imagedir.Unused{
 			Message: "not imported: archives are imported only into the private containerd, and this node uses an external runtime",
-			Hint:    "import it manually; for containerd: " + shellword.Command("ctr").Flag("--address", socket).Flag("--namespace k8s.io").Arg("images", "import").String(),
+			Hint:    shellword.Remedyf("import it manually; for containerd: %s", shellword.Command("ctr").Flag("--address", socket).Flag("--namespace k8s.io").Arg("images", "import")),
 		}
 	}
 	return imagedir.New(cfg)

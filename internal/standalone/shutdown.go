@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -51,7 +52,7 @@ func (e *environment) reportNoShutdown(cause error) {
 		e.status.SetProblems("shutdown", nil)
 		return
 	}
-	hint := "stop the node with holdfast down before each shutdown or reboot"
+	hint := shellword.Remedyf("stop the node with holdfast down before each shutdown or reboot")
 	if errors.Is(cause, shutdownunit.ErrCheckFailed) {
 		hint = "the journal has the cause, under the units holdfast-shutdown-*. SELinux forbids a binary in a home directory: " +
 			"install Holdfast, and restart the node. Until then, " + hint

@@ -259,9 +259,9 @@ func (e *environment) mayPrune(set manifestdir.Set) bool {
 func dirWarnings(set manifestdir.Set) []health.Problem {
 	var warnings []health.Problem
 	if git := set.Git; git.Name != "" {
-		hint := fmt.Sprintf("finish it, or undo it with %q in that directory", shellword.Command("git", git.Name).Flag("--abort"))
+		hint := shellword.Remedyf("finish it, or undo it with %q in that directory", shellword.Command("git", git.Name).Flag("--abort"))
 		if git.Name == "checkout" {
-			hint = "if no git command is running, remove " + git.Marker
+			hint = shellword.Remedyf("if no git command is running, remove %s", git.Marker)
 		}
 		warnings = append(warnings, health.Problem{
 			Code: health.GitInProgress, Severity: health.Warning, Hint: hint,

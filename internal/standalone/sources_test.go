@@ -71,7 +71,7 @@ func TestWarningOfGitOperation(t *testing.T) {
 	} {
 		warnings := dirWarnings(manifestdir.Set{Git: manifestdir.GitOperation{Name: operation, Marker: "/m/.git/marker"}})
 		expectCodes(t, warnings, health.GitInProgress)
-		if !strings.Contains(warnings[0].Hint, remedy) {
+		if !strings.Contains(string(warnings[0].Hint), remedy) {
 			t.Errorf("%s: got the hint %q, want %q in it", operation, warnings[0].Hint, remedy)
 		}
 	}

@@ -27,7 +27,7 @@ func (n *node) copyData(object string) {
 
 func (n *node) copyScript(object string) string {
 	n.t.Helper()
-	remedy := n.awaitProblem(health.ManifestNotApplied, object).Hint
+	remedy := string(n.awaitProblem(health.ManifestNotApplied, object).Hint)
 	remedy, _, _ = strings.Cut(remedy, "; or, to start without")
 	match := regexp.MustCompile(`to copy the data, run "(.*)"`).FindStringSubmatch(remedy)
 	if match == nil {
@@ -88,7 +88,7 @@ func TestMoveOfADirectory(t *testing.T) {
 	write(dir + "/fresh")
 	n.awaitState("db", "Held", "empty hostPath")
 	const command = "holdfast start db --without-data"
-	n.wantOutput(n.awaitProblem(health.ManifestNotApplied, "db").Hint, `"`+command+`"`)
+	n.wantOutput(string(n.awaitProblem(health.ManifestNotApplied, "db").Hint), `"`+command+`"`)
 	n.mustShell(command)
 	n.waitForApp("db", dir+"/fresh")
 	n.wantNothingLeftBehind("db")
@@ -205,7 +205,7 @@ func TestMoveOfAClaim(t *testing.T) {
 	n.awaitState("db", "Held", "empty claim home/db")
 
 	// An early copy releases nothing, and the remedy replaces it.
-	_, commands, _ := strings.Cut(n.awaitProblem(health.ManifestNotApplied, "db").Hint, `"holdfast stop db", "`)
+	_, commands, _ := strings.Cut(string(n.awaitProblem(health.ManifestNotApplied, "db").Hint), `"holdfast stop db", "`)
 	commands, _, _ = strings.Cut(commands, `", "holdfast start db"`)
 	n.mustShell(strings.ReplaceAll(commands, `", "`, "\n"))
 	n.awaitState("db", "Held", "cannot be a complete copy")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
@@ -49,7 +50,7 @@ func (h bootedHost) problems() map[health.Code]string {
 	}
 	texts := map[health.Code]string{}
 	for _, p := range append(report.Problems, report.Warnings...) {
-		texts[p.Code] += p.File + ": " + p.Message + "\nremedy: " + p.Hint + "\n"
+		texts[p.Code] += p.File + ": " + p.Message + "\nremedy: " + string(p.Hint) + "\n"
 	}
 	return texts
 }
@@ -76,7 +77,7 @@ func (h bootedHost) wantNoProblem(codes ...health.Code) {
 func (h bootedHost) repair(code health.Code, fill ...string) {
 	h.t.Helper()
 	_, hint, _ := strings.Cut(h.problems()[code], "\nremedy: ")
-	h.must(remedyScript(h.t, health.Problem{Code: code, Hint: hint}, fill...))
+	h.must(remedyScript(h.t, health.Problem{Code: code, Hint: shellword.Remedy(hint)}, fill...))
 	h.wantNoProblem(code)
 }
 

@@ -122,7 +122,7 @@ func (o *owner) followRemedies() int {
 	o.t.Helper()
 	var commands []string
 	for _, p := range o.problems() {
-		first, _, _ := strings.Cut(p.Hint, "; or")
+		first, _, _ := strings.Cut(string(p.Hint), "; or")
 		for _, match := range remedyCommand.FindAllStringSubmatch(first, -1) {
 			if command := match[1]; strings.HasPrefix(command, "holdfast ") && !slices.Contains(commands, command) {
 				o.t.Logf("remedy of %s: %s", p.Code, command)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // awaitReleased waits until the node no longer manages some objects, which must exist.
@@ -64,7 +65,7 @@ func TestAdoptedObjectsStayAsTheyAre(t *testing.T) {
 
 	_, command, _ := strings.Cut(diff, "keeps running")
 	command, _, _ = strings.Cut(command, "\n")
-	n.mustShell(remedyScript(t, health.Problem{Hint: command}))
+	n.mustShell(remedyScript(t, health.Problem{Hint: shellword.Remedy(command)}))
 	n.awaitOutput("kubectl get secret login", "NotFound")
 }
 

@@ -75,7 +75,7 @@ func TestDefaultsOnAnUpgradedNode(t *testing.T) {
 		site("two")
 		n.awaitProblem(health.ConfigOutdated, "site")
 		n.holdfast(append([]string{"restart", "--node-name", n.name}, host.configFlags(t, "restartOnChange: true")...)...)
-		n.contains(n.awaitProblem(health.ConfigOutdated, "site").Hint, `"holdfast restart site"`)
+		n.contains(string(n.awaitProblem(health.ConfigOutdated, "site").Hint), `"holdfast restart site"`)
 		if got := running(); got != before {
 			t.Errorf("containers: got %s, want %s", got, before)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/faults/hang"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -27,7 +28,7 @@ var remedyCommand = regexp.MustCompile(`"((?:holdfast|holdfast-guard|chmod|cp|do
 func remedyScript(t *testing.T, p health.Problem, fill ...string) string {
 	t.Helper()
 	var commands []string
-	for alternative := range strings.SplitSeq(p.Hint, "; or") {
+	for alternative := range strings.SplitSeq(string(p.Hint), "; or") {
 		for _, match := range remedyCommand.FindAllStringSubmatch(alternative, -1) {
 			commands = append(commands, match[1])
 		}
@@ -49,7 +50,7 @@ func (n *node) problems() []health.Problem {
 	r := n.report()
 	all := slices.Concat(r.Problems, r.Warnings)
 	for _, p := range all {
-		if slices.Contains(withoutCommand, string(p.Code)) && remedyCommand.MatchString(p.Hint) {
+		if slices.Contains(withoutCommand, string(p.Code)) && remedyCommand.MatchString(string(p.Hint)) {
 			n.t.Fatalf("%s is listed in withoutCommand, but its remedy is %q", p.Code, p.Hint)
 		}
 	}
@@ -405,7 +406,8 @@ func TestRemediesOfDisks(t *testing.T) {
 
 	// There is no backup, so the owner takes the last alternative.
 	p := n.awaitProblem(health.VolumeDiskMissing, "")
-	_, p.Hint, _ = strings.Cut(p.Hint, "; or")
+	_, alternative, _ := strings.Cut(string(p.Hint), "; or")
+	p.Hint = shellword.Remedy(alternative)
 	n.mustShell(remedyScript(t, p))
 	n.awaitEnd(health.VolumeDiskMissing, "")
 	n.running("photos")

@@ -119,7 +119,7 @@ func TestRemedyOfDataInContainer(t *testing.T) {
 	engine.Shell("docker exec node sh -ec 'mkdir -p /srv/pod; cd /srv/pod; echo precious >note; chown 999:998 . note; chmod 770 . note'")
 
 	script := n.remedyOf(health.DataInContainer, "/srv/pod", "CONTAINER", "node", "DIR", dir)
-	flag := regexp.MustCompile(`-v \S+`).FindString(n.awaitWarnings(health.DataInContainer, "/srv/pod", 1)[0].Hint)
+	flag := regexp.MustCompile(`-v \S+`).FindString(string(n.awaitWarnings(health.DataInContainer, "/srv/pod", 1)[0].Hint))
 	engine.Shell("docker stop node; " + script + "; docker rm node")
 	engine.Shell(start + strings.Replace(flag, "DIR", dir, 1) + " " + podman.Image)
 

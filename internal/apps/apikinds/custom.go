@@ -18,6 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // CheckCustomResources validates the custom resources among docs as the API server would. It uses the
@@ -67,7 +68,7 @@ func checkCustomResource(d manifest.Document, obj *unstructured.Unstructured, cr
 	var problems []manifest.Problem
 	delete(obj.Object, "status")
 	for _, path := range pruning.PruneWithOptions(obj.Object, structural, true, structuralschema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}) {
-		problems = append(problems, d.Problem(manifest.ReasonUnknownField, path, "unknown field", "see the schema in CustomResourceDefinition "+crd.Name))
+		problems = append(problems, d.Problem(manifest.ReasonUnknownField, path, "unknown field", shellword.Remedyf("see the schema in CustomResourceDefinition %s", crd.Name)))
 	}
 	defaulting.PruneNonNullableNullsWithoutDefaults(obj.Object, structural)
 	defaulting.Default(obj.Object, structural)

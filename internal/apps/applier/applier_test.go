@@ -133,7 +133,7 @@ func startWith(t *testing.T, api *rest.Config, cfg applier.Config) *running {
 			defer r.mu.Unlock()
 			r.warnings = nil
 			for _, w := range warnings {
-				r.warnings = append(r.warnings, w.String()+"; "+w.Hint)
+				r.warnings = append(r.warnings, w.String()+"; "+string(w.Hint))
 			}
 		},
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),

@@ -180,10 +180,10 @@ func (r *round) warnDeleting(ctx context.Context, d manifest.Document, field str
 
 	effect := "its data is deleted"
 	patch := shellword.Command("holdfast kubectl patch pv", pv.Name).Flag("-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
-	hint := "to keep the data, first run " + patch.Quoted()
+	hint := shellword.Remedyf("to keep the data, first run %q", patch)
 	if pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		effect = "it loses its volume"
-		hint = fmt.Sprintf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)
+		hint = shellword.Remedyf("the data remains in PersistentVolume %s, which a new claim does not get by itself", pv.Name)
 	}
 	message := fmt.Sprintf("claim %s/%s is being deleted: %s as soon as its pod stops or is replaced", claim.Namespace, claim.Name, effect)
 	r.warnings = append(r.warnings, d.Warning(health.ClaimDeleting, field, message, hint))

@@ -68,7 +68,7 @@ func detailsOf(err error) metav1.StatusDetails {
 }
 
 // hint returns the remedy for an apply error.
-func hint(key manifest.Key, err error) string {
+func hint(key manifest.Key, err error) shellword.Remedy {
 	switch {
 	case errors.Is(err, errDeleting) && kindOf(key) == claimKind:
 		return "its data is deleted then, unless the reclaim policy of its volume is Retain"
@@ -88,12 +88,12 @@ func hint(key manifest.Key, err error) string {
 }
 
 // recreateHint returns the remedy for the edit of an immutable field.
-func (s session) recreateHint(ctx context.Context, key manifest.Key, live *object) string {
+func (s session) recreateHint(ctx context.Context, key manifest.Key, live *object) shellword.Remedy {
 	if kindOf(key) == claimKind {
 		claim, err := s.typed.CoreV1().PersistentVolumeClaims(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 		if err == nil && claim.Spec.VolumeName == "" {
 			remove := shellword.Command("holdfast kubectl delete pvc", key.Name).Flag("-n", key.Namespace)
-			return fmt.Sprintf("the claim has no volume yet, so run %q, and it is created again", remove)
+			return shellword.Remedyf("the claim has no volume yet, so run %q, and it is created again", remove)
 		}
 	}
 	switch kindOf(key) {

@@ -35,15 +35,15 @@ func (r Result) WithoutCopy() []manifest.Problem {
 }
 
 // WithoutDataRemedy is the last alternative of a remedy: the command with which the owner gives data up.
-func WithoutDataRemedy(application string) string {
-	return "or, to start without the data, run " + shellword.Command("holdfast start", application).Flag("--without-data").Quoted()
+func WithoutDataRemedy(application string) shellword.Remedy {
+	return shellword.Remedyf("or, to start without the data, run %q", shellword.Command("holdfast start", application).Flag("--without-data"))
 }
 
 // copyRemedy continues a remedy with the steps that move all data of an edit within one stop. It has no commands
 // unless they release the edit: the start would otherwise run the old revision, whose writes the copies would lack.
 // Nor has it any that would copy what another application writes, or replace the files of another workload,
 // or follow a container's symlink.
-func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) string {
+func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout.Snapshot, losses []loss, switched []move) shellword.Remedy {
 	stop, start := shellword.Command("holdfast stop", e.Application), shellword.Command("holdfast start", e.Application)
 	commands, isKnown := []shellword.Line{stop}, true
 	writers, users, links := sets.New[string](), sets.New[string](), sets.New[string]()
@@ -69,31 +69,31 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 		commands = append(commands, filter(next, func(command shellword.Line) bool { return !slices.Contains(commands, command) })...)
 	}
 
-	list := func(names sets.Set[string]) string { return shellword.Prose(strings.Join(sets.List(names), " and ")) }
+	list := func(names sets.Set[string]) string { return strings.Join(sets.List(names), " and ") }
 	if isKnown && len(writers)+len(users)+len(links) == 0 {
-		var quoted []string
+		var quoted []shellword.Remedy
 		for _, command := range commands {
-			quoted = append(quoted, command.Quoted())
+			quoted = append(quoted, shellword.Remedyf("%q", command))
 		}
-		steps := "; or, to copy the data, run " + strings.Join(quoted, ", ")
+		steps := "; or, to copy the data, run " + shellword.JoinRemedies(quoted, ", ")
 		if ownCopies := s.ownCopies(ctx, others); ownCopies != "" {
-			return fmt.Sprintf("%s%s, then %s, and only then run %q", steps, note, ownCopies, start)
+			return shellword.Remedyf("%s%s, then %s, and only then run %q", steps, note, ownCopies, start)
 		}
-		return steps + ", " + start.Quoted() + note
+		return shellword.Remedyf("%s, %q%s", steps, start, note)
 	}
 
-	remedy := fmt.Sprintf("; or copy all of the data between %q and %q", stop, start)
+	remedy := shellword.Remedyf("; or copy all of the data between %q and %q", stop, start)
 	if len(writers) > 0 {
-		remedy += fmt.Sprintf(", and stop %s for that time too, because the data is shared", list(writers))
+		remedy += shellword.Remedyf(", and stop %s for that time too, because the data is shared", list(writers))
 	}
 	if len(links) > 0 {
-		remedy += fmt.Sprintf(", but do not follow %s, because a container may have created that symlink", list(links))
+		remedy += shellword.Remedyf(", but do not follow %s, because a container may have created that symlink", list(links))
 	}
 	if len(users) > 0 {
-		remedy += fmt.Sprintf(" (the files in the new volume are used by %s: add to them, and do not replace them)", list(users))
+		remedy += shellword.Remedyf(" (the files in the new volume are used by %s: add to them, and do not replace them)", list(users))
 	}
 	if ownCopies := s.ownCopies(ctx, switched); ownCopies != "" {
-		remedy += "; before the start, also " + ownCopies
+		remedy += shellword.Remedyf("; before the start, also %s", ownCopies)
 	}
 	return remedy
 }
@@ -129,7 +129,7 @@ func (s *volumeView) ownCopies(ctx context.Context, switched []move) string {
 	if len(copies) == 0 {
 		return ""
 	}
-	return "update " + shellword.Prose(strings.Join(sets.List(copies), ", and ")) + " (or else the application loses all that it has written since that copy)"
+	return "update " + strings.Join(sets.List(copies), ", and ") + " (or else the application loses all that it has written since that copy)"
 }
 
 // otherWriters names the workloads that may write either volume of a loss although the application is stopped.

@@ -205,7 +205,7 @@ func TestCopyOnHost(t *testing.T) {
 				t.Fatalf("got %s, want one problem", n.outcome(found))
 			}
 
-			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+			n.shell(strings.Join(commandsOf(string(found.Problems[0].Hint)), "\n"))
 			if got := n.outcome(n.check(History{}, after)); !n.has(tc.copied) || got != "applied" {
 				t.Errorf("after the remedy %q: got %s, want the file %s and no warning", found.Problems[0].Hint, got, tc.copied)
 			}
@@ -233,7 +233,7 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 	}
 
 	testkit.Must(t, deployments.Delete(t.Context(), "app", metav1.DeleteOptions{}))
-	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+	n.shell(strings.Join(commandsOf(string(found.Problems[0].Hint)), "\n"))
 	if got := n.outcome(n.check(History{Awaited: found.Awaited}, after)); got != "applied" {
 		t.Errorf("after the remedy: got %q, want it applied", got)
 	}
@@ -256,7 +256,7 @@ func TestRemedyCopiesAllOrNothing(t *testing.T) {
 			n := newDataNode(t, runs("app", "app", "/a=host:a", "/b=host:b"))
 			n.shell(tc.prepare)
 			found := n.check(History{}, runs("app", "app", "/a=host:new/a", "/b="+tc.second))
-			if got := strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"); !strings.Contains(got, tc.want) {
+			if got := strings.ReplaceAll(string(found.Problems[0].Hint), n.host, "/HOST"); !strings.Contains(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
@@ -269,7 +269,7 @@ func TestRemedyRepeatsACopyFromBeforeTheEdit(t *testing.T) {
 	n.shell("cp -a b early; touch early/journal b/later")
 
 	found := n.check(History{}, after)
-	n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+	n.shell(strings.Join(commandsOf(string(found.Problems[0].Hint)), "\n"))
 	if !n.has("new/a/table") || !n.has("early/later") || n.has("early/journal") || !n.has("early.partial/journal") {
 		t.Errorf("after %q: want exact copies of both volumes, and the earlier copy set aside", found.Problems[0].Hint)
 	}
@@ -307,7 +307,7 @@ func TestRemedyForSharedData(t *testing.T) {
 			}
 
 			got := n.check(e, runs("app", "app", "/data=host:new")).Problems[0].Hint
-			if !strings.Contains(got, tc.want) || strings.Contains(got, "cp -a") != (tc.want == "") {
+			if !strings.Contains(string(got), tc.want) || strings.Contains(string(got), "cp -a") != (tc.want == "") {
 				t.Errorf("got %q, want %q, and commands only without that", got, tc.want)
 			}
 		})
@@ -348,7 +348,7 @@ func TestOutdatedCopy(t *testing.T) {
 			if got := n.outcome(n.check(History{Awaited: e.Awaited, WithoutData: true}, after)); got != "applied" {
 				t.Errorf("without the data: got %q, want it applied", got)
 			}
-			n.shell(strings.Join(commandsOf(found.Problems[0].Hint), "\n"))
+			n.shell(strings.Join(commandsOf(string(found.Problems[0].Hint)), "\n"))
 			if got := n.outcome(n.check(e, after)); got != "applied" {
 				t.Errorf("after the remedy: got %q, want it applied", got)
 			}
@@ -429,7 +429,7 @@ func TestCopyToClaim(t *testing.T) {
 			if len(found.Problems) == 0 {
 				t.Fatal("the edit is not held")
 			}
-			got := commandsOf(strings.ReplaceAll(found.Problems[0].Hint, n.host, "/HOST"))
+			got := commandsOf(strings.ReplaceAll(string(found.Problems[0].Hint), n.host, "/HOST"))
 			if diff := cmp.Diff(got, tc.want); diff != "" {
 				t.Errorf("commands (-got +want):\n%s", diff)
 			}

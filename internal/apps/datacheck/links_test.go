@@ -34,10 +34,10 @@ func TestRemedyFollowsNoLinkOfAContainer(t *testing.T) {
 			}
 
 			hint := found.Problems[0].Hint
-			if hasCommands := commandsOf(hint) != nil; hasCommands != (tc.link == "") {
+			if hasCommands := commandsOf(string(hint)) != nil; hasCommands != (tc.link == "") {
 				t.Fatalf("got %q, want commands only without a container's link", hint)
 			}
-			if tc.link != "" && !strings.Contains(hint, "follow "+n.host+"/"+tc.link+",") {
+			if tc.link != "" && !strings.Contains(string(hint), "follow "+n.host+"/"+tc.link+",") {
 				t.Errorf("got %q, want it to name %s", hint, tc.link)
 			}
 		})
@@ -61,8 +61,8 @@ func TestRemedyFollowsNoLinkThatIsAddedLater(t *testing.T) {
 			testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object))
 			n.shell("mkdir outside; touch outside/secret; " + tc.prepare)
 			hint := n.check(h, after).Problems[0].Hint
-			commands := commandsOf(hint)
-			if len(commands) == 0 || !slices.Contains(remedytext.Lines(hint), remedytext.Part{Text: commands[0], IsCommand: true}) {
+			commands := commandsOf(string(hint))
+			if len(commands) == 0 || !slices.Contains(remedytext.Lines(string(hint)), remedytext.Part{Text: commands[0], IsCommand: true}) {
 				t.Fatalf("got %q, want commands that are shown ready to copy", hint)
 			}
 
@@ -77,7 +77,7 @@ func TestRemedyFollowsNoLinkThatIsAddedLater(t *testing.T) {
 
 func TestRemedyPacksNoLinkThatIsAddedLater(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/data=claim:old,subPath: a"))
-	commands := commandsOf(n.check(History{}, runs("app", "app", "/data=claim:new")+claimDoc("new", "")).Problems[0].Hint)
+	commands := commandsOf(string(n.check(History{}, runs("app", "app", "/data=claim:new")+claimDoc("new", "")).Problems[0].Hint))
 	if want := "test ! -L " + n.host + "/old/a && tar "; len(commands) != 2 || !strings.HasPrefix(commands[1], want) {
 		t.Errorf("got %q, want the second command to begin with %q", commands, want)
 	}

@@ -114,14 +114,14 @@ func (s state) problems(settings gitconfig.Settings, now time.Time) []health.Pro
 		problems = append(problems, health.Problem{
 			Code: health.RevisionRejected, Severity: health.Error, Object: Object, Since: s.rejected.since,
 			Message: fmt.Sprintf("commit %s %s: %s", short(s.rejected.commit), verdict, s.rejected.reason()),
-			Hint:    s.rejected.remedy() + "; " + s.whatRuns(),
+			Hint:    shellword.Remedyf("%s; %s", s.rejected.remedy(), s.whatRuns()),
 		})
 	}
 	if s.staysUnreachable(settings.IntervalOrDefault(), now) {
 		problems = append(problems, health.Problem{
 			Code: health.RepositoryUnreachable, Severity: health.Warning, Object: Object, Since: s.failingSince,
 			Message: fmt.Sprintf("cannot fetch %s: %v", settings.Address(), s.failure),
-			Hint:    s.whatRuns() + `; the node retries by itself, and "holdfast sources fetch" does so at once`,
+			Hint:    shellword.Remedyf(`%s; the node retries by itself, and "holdfast sources fetch" does so at once`, s.whatRuns()),
 		})
 	}
 	return problems
@@ -150,10 +150,10 @@ func (r rejection) reason() string {
 	}
 }
 
-func (r rejection) remedy() string {
+func (r rejection) remedy() shellword.Remedy {
 	switch {
 	case r.removesAll:
-		return fmt.Sprintf("if that is intended, commit a file %s to one of the node's paths, or run %q",
+		return shellword.Remedyf("if that is intended, commit a file %s to one of the node's paths, or run %q",
 			AllowEmptyFile, shellword.Command("holdfast sources fetch").Flag("--confirm", short(r.commit)))
 	case r.problems[0].Hint != "":
 		return r.problems[0].Hint

@@ -52,7 +52,7 @@ func NameWarnings(apps []Application) []health.Problem {
 		if element := mangledElement(d.File, app.Name); element != "" {
 			warnings = append(warnings, d.Warning(health.ManifestSuspicious, "metadata",
 				fmt.Sprintf("the application in %q is named %q, because a name has only the letters a to z", element, app.Name),
-				fmt.Sprintf(`to choose the name, add the annotation "%s: NAME" to this object and to the application's other workloads`, Annotation)))
+				`to choose the name, add the annotation "`+Annotation+`: NAME" to this object and to the application's other workloads`))
 		}
 	}
 	return warnings

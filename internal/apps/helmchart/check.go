@@ -19,6 +19,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -69,7 +70,7 @@ type checker struct {
 	problems []manifest.Problem
 }
 
-func (c *checker) report(field, message, hint string) {
+func (c *checker) report(field, message string, hint shellword.Remedy) {
 	c.problems = append(c.problems, c.doc.Problem(manifest.ReasonInvalid, field, message, hint))
 }
 
@@ -96,7 +97,7 @@ func (c *checker) checkReleaseFields(s *chartSpec) {
 // oneOf checks an optional field that has a fixed set of values.
 func (c *checker) oneOf(field, value string, allowed ...string) {
 	if value != "" && !slices.Contains(allowed, value) {
-		c.report(field, fmt.Sprintf("unsupported value %q", value), fmt.Sprintf("remove the field, or write one of %q", allowed))
+		c.report(field, fmt.Sprintf("unsupported value %q", value), shellword.Remedyf("remove the field, or write one of %q", allowed))
 	}
 }
 
@@ -128,7 +129,7 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 	case s.Repo == "":
 		c.report("spec.repo", fmt.Sprintf("required, because %q is not a URL", s.Chart), "add the URL of the chart's repository")
 	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
-		c.report("spec.chart", fmt.Sprintf("%q is not the name of a chart", s.Chart), "write "+path.Base(s.Chart))
+		c.report("spec.chart", fmt.Sprintf("%q is not the name of a chart", s.Chart), shellword.Remedyf("write %s", path.Base(s.Chart)))
 	}
 
 	if s.RepoCA != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.RepoCA)) {

@@ -58,7 +58,7 @@ func TestWarnings(t *testing.T) {
 	}
 
 	orphan := newChartSet(parse(t, "apiVersion: helm.cattle.io/v1\nkind: HelmChartConfig\nmetadata: {name: traefik, namespace: kube-system}\nspec: {}\n"))
-	if len(orphan.warnings) != 1 || !strings.Contains(orphan.warnings[0].Hint, traefikExample) {
+	if len(orphan.warnings) != 1 || !strings.Contains(string(orphan.warnings[0].Hint), traefikExample) {
 		t.Errorf("a HelmChartConfig without a chart: got %v", orphan.warnings)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const maxHistory = "--history-max=10"
@@ -22,7 +23,8 @@ var errRecorded = errors.New("the revision failed")
 
 // A fieldError is an error that one field of a HelmChart causes.
 type fieldError struct {
-	field, message, hint string
+	field, message string
+	hint           shellword.Remedy
 	// missing is set for an object that may be applied in a moment.
 	missing bool
 }

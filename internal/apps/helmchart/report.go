@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // missingGraceAttempts is the number of attempts for which a missing object is not reported.
@@ -85,7 +86,7 @@ func problemOf(doc manifest.Document, err error) manifest.Problem {
 	return doc.Problem(manifest.ReasonHelm, "", err.Error(), retryHint(applier.IsTransient(err.Error())))
 }
 
-func retryHint(transient bool) string {
+func retryHint(transient bool) shellword.Remedy {
 	if transient {
 		return "retrying"
 	}

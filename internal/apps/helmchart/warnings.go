@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 // chartWarnings returns the fields of a HelmChart that k3s accepts, and that have less effect here.
 func chartWarnings(c *chart) []health.Problem {
 	warnings := configWarnings(c.doc, &c.spec.configSpec)
-	warn := func(field, message, hint string) {
+	warn := func(field, message string, hint shellword.Remedy) {
 		warnings = append(warnings, c.doc.Warning(health.IneffectiveField, field, message, hint))
 	}
 	if field := c.spec.jobField(); field != "" {
@@ -72,7 +73,7 @@ func configWarnings(d manifest.Document, s *configSpec) []health.Problem {
 
 // orphanWarning returns the warning for a HelmChartConfig without a HelmChart.
 func orphanWarning(d manifest.Document) health.Problem {
-	hint := "add that HelmChart; of the charts that k3s packages, Traefik is in Holdfast's " + traefikExample
+	hint := shellword.Remedyf("add that HelmChart; of the charts that k3s packages, Traefik is in Holdfast's " + traefikExample)
 	if d.Key.Name == "traefik" {
 		hint = "Traefik is not built in: copy Holdfast's " + traefikExample + ", the HelmChart kube-system/traefik, into the manifest directory"
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
 
@@ -46,7 +47,7 @@ func (r *run) preview(objects binder.Objects) *binder.Preview {
 	return binder.NewPreview(objects, r.Settings.PreemptsPods(r.Instance))
 }
 
-func fitRemedy(reasons unschedulable.Reasons) string {
+func fitRemedy(reasons unschedulable.Reasons) shellword.Remedy {
 	switch {
 	case reasons.Has(unschedulable.Insufficient):
 		return `lower resources.requests here or in another workload; a limit without a request counts as one, and "holdfast kubectl describe node" lists them all`

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A PortWait is a change that has passed all checks but that of its ports.
@@ -23,7 +24,7 @@ type PortWait struct {
 func (r *run) checkPorts(ctx context.Context) error {
 	released := r.ReleasedPorts(r.Edit)
 	inReturn := releasedInReturn(released, r.PortWaits)
-	report := func(conflicts []hostport.Conflict, add func(d manifest.Document, message, remedy string)) {
+	report := func(conflicts []hostport.Conflict, add func(d manifest.Document, message string, remedy shellword.Remedy)) {
 		for _, conflict := range conflicts {
 			for _, d := range r.After {
 				if rollout.ObjectOf(d.Key) == conflict.Owner && !conflict.EndsWith(inReturn) {
@@ -39,7 +40,7 @@ func (r *run) checkPorts(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		report(conflicts, func(d manifest.Document, message, remedy string) {
+		report(conflicts, func(d manifest.Document, message string, remedy shellword.Remedy) {
 			r.found.Warnings = append(r.found.Warnings, d.Warning(health.ServicePortInUse, "", message, remedy))
 		})
 	}
@@ -48,7 +49,7 @@ func (r *run) checkPorts(ctx context.Context) error {
 	if len(conflicts) > 0 && len(r.found.immutable) == 0 {
 		r.found.PortWait = &PortWait{conflicts: conflicts, Released: released}
 	}
-	report(conflicts, func(d manifest.Document, message, remedy string) { r.hold(d, "", message, remedy) })
+	report(conflicts, func(d manifest.Document, message string, remedy shellword.Remedy) { r.hold(d, "", message, remedy) })
 	return err
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Request is an edit, with what the caller knows of its circumstances. Only the edit is required.
@@ -119,7 +120,7 @@ type run struct {
 }
 
 // hold adds a reason to hold the edit, unless it is known.
-func (r *run) hold(d manifest.Document, field, message, remedy string) {
+func (r *run) hold(d manifest.Document, field, message string, remedy shellword.Remedy) {
 	p := d.Problem(manifest.ReasonNotApplied, field, message, remedy)
 	if !slices.ContainsFunc(r.found.holds, func(o manifest.Problem) bool { return o.Object == p.Object && o.Message == p.Message }) {
 		r.found.holds = append(r.found.holds, p)

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // checkNode holds an edit whose new pods the node could not run, now or ever.
@@ -39,7 +40,7 @@ func (r *run) checkNode(context.Context) error {
 //
 // The check protects pods that serve. It passes for a workload whose present version is down, because the edit may be
 // what ends the shortage.
-func (r *run) lacksRoom(d manifest.Document) (cause, remedy string) {
+func (r *run) lacksRoom(d manifest.Document) (cause string, remedy shellword.Remedy) {
 	_, exists := r.snapshot.Replicas(d.Key)
 	_, current := r.snapshot.Current(d.Key)
 	if !r.snapshot.WouldRun(d) || (exists && rollout.CountReady(current) == 0) {
@@ -81,7 +82,7 @@ func requestsOf(d manifest.Document) v1.ResourceList {
 
 // neverFits returns why the pods of a workload that has run on the node no longer could, or "". Its present pods
 // need not be ready, as after a reboot, because such an edit repairs nothing.
-func (r *run) neverFits(d manifest.Document) (cause, remedy string) {
+func (r *run) neverFits(d manifest.Document) (cause string, remedy shellword.Remedy) {
 	placed := func(pod *v1.Pod) bool { return pod.Spec.NodeName != "" }
 	if rollout.ReplicasOf(d) == 0 || !slices.ContainsFunc(r.snapshot.PodsOf(d.Key), placed) {
 		return "", ""

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
 
@@ -29,7 +30,7 @@ func (r *run) checkSurges(objects binder.Objects, all []*replacement) {
 			alternative = "set maxSurge to 0, so that the old pod stops first"
 		}
 		r.hold(next.doc, "", "its new pod must start before the old pod stops, and would not fit next to it: "+misfit.String(),
-			fitRemedy(misfit.Reasons)+"; or "+alternative)
+			shellword.Remedyf("%s; or %s", fitRemedy(misfit.Reasons), alternative))
 	}
 }
 

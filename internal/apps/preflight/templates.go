@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"fmt"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/utils/ptr"
@@ -31,20 +30,20 @@ func (r *run) grownTemplates() []applier.Rejection {
 			continue
 		}
 
-		grow := strings.Join(patches, ", ")
+		grow := shellword.JoinRemedies(patches, ", ")
 		if ptr.Deref(live.Spec.Replicas, 1) > maxPatchedReplicas {
 			grow += ", the same for the claims of all further replicas"
 		}
 		deletion := shellword.Command("holdfast kubectl delete statefulset", live.Name).Flag("-n", live.Namespace).Flag("--cascade=orphan")
 		problem := e.New.Problem(manifest.ReasonNotApplied, "spec.volumeClaimTemplates", "the size of a claim template is immutable",
-			fmt.Sprintf("to grow the claims while the pods keep running, run %s, %q; or undo the edit", grow, deletion))
+			shellword.Remedyf("to grow the claims while the pods keep running, run %s, %q; or undo the edit", grow, deletion))
 		rejections = append(rejections, applier.Rejection{Key: e.New.Key, Problems: []manifest.Problem{problem}, Immutable: true})
 	}
 	return rejections
 }
 
 // claimPatches returns the quoted commands that expand the claims of a StatefulSet to the sizes of its next version.
-func claimPatches(live, next *appsv1.StatefulSet) (commands []string) {
+func claimPatches(live, next *appsv1.StatefulSet) (commands []shellword.Remedy) {
 	for i, template := range next.Spec.VolumeClaimTemplates {
 		size := template.Spec.Resources.Requests.Storage()
 		if i >= len(live.Spec.VolumeClaimTemplates) {
@@ -55,7 +54,7 @@ func claimPatches(live, next *appsv1.StatefulSet) (commands []string) {
 		}
 		for replica := range min(max(ptr.Deref(live.Spec.Replicas, 1), 1), maxPatchedReplicas) {
 			patch := shellword.Command("holdfast kubectl patch pvc", template.Name+"-"+poddata.ReplicaName(live, replica)).Flag("-n", live.Namespace)
-			commands = append(commands, patch.Flag("-p", fmt.Sprintf("spec: {resources: {requests: {storage: %s}}}", size)).Quoted())
+			commands = append(commands, shellword.Remedyf("%q", patch.Flag("-p", fmt.Sprintf("spec: {resources: {requests: {storage: %s}}}", size))))
 		}
 	}
 	return commands

@@ -18,7 +18,7 @@ func TestRemedyForManyReplicasIsBounded(t *testing.T) {
 
 	var got string
 	for _, p := range servingNode(scaled...).check(t, r).Problems() {
-		got += p.Hint
+		got += string(p.Hint)
 	}
 	if strings.Count(got, "patch pvc") != maxPatchedReplicas || !strings.Contains(got, "all further replicas") {
 		t.Errorf("got %.3000q, want %d commands and a step for the rest", got, maxPatchedReplicas)
@@ -56,7 +56,7 @@ func TestChartGrowsTheClaimsOfAStatefulSet(t *testing.T) {
 
 		found, got := n.check(t, r), ""
 		for _, p := range found.Problems() {
-			got += p.Hint
+			got += string(p.Hint)
 		}
 		// The node must not create the deleted StatefulSet again as it was.
 		if got != tc.want || len(found.Immutable()) != len(found.Problems()) {

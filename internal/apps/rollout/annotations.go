@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -71,7 +72,7 @@ func CheckAnnotations(d manifest.Document) []manifest.Problem {
 	for _, a := range []struct {
 		name  string
 		valid func(string) bool
-		hint  string
+		hint  shellword.Remedy
 		// longRunningOnly is set if only a Deployment, StatefulSet or DaemonSet may have the annotation.
 		longRunningOnly bool
 	}{

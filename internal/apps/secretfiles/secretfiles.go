@@ -6,7 +6,6 @@ package secretfiles
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,7 +44,7 @@ func check(dir string, docs []manifest.Document) []health.Problem {
 		warnings = append(warnings, health.Problem{
 			Code: health.SecretFileReadable, Severity: health.Warning, File: strings.TrimPrefix(path, dir+"/"),
 			Message: "every user of this host can read the file, which has the values of a Secret",
-			Hint:    fmt.Sprintf("run %q; or, encrypt the Secret with SOPS", shellword.Command("chmod o-r", path)),
+			Hint:    shellword.Remedyf("run %q; or, encrypt the Secret with SOPS", shellword.Command("chmod o-r", path)),
 		})
 	}
 	return warnings

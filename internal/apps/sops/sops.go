@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
 )
 
@@ -39,7 +40,8 @@ const (
 
 // A failure is why a document cannot be decrypted.
 type failure struct {
-	cause, remedy string
+	cause  string
+	remedy shellword.Remedy
 	// isLasting is set if another attempt with the same document and key file would fail too.
 	isLasting bool
 	// modified is set if the input was changed after its encryption.

@@ -258,7 +258,7 @@ func (n *node) want(pod *succession.Writer, want outcome) {
 		n.arbiter.Started(n.Context(), *pod)
 	case wait.Lasting && wait.Hint == hintReplicas:
 		got = isReplica
-	case wait.Lasting && strings.HasSuffix(wait.Hint, poddata.SharingRemedy):
+	case wait.Lasting && strings.HasSuffix(string(wait.Hint), poddata.SharingRemedy):
 		got = isCopy
 	}
 	if got != want {

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Conflict is a workload whose pods would wait while those of another workload run.
@@ -30,9 +31,9 @@ func (c Conflict) Cause() string {
 }
 
 // Remedy says how to end the conflict.
-func (c Conflict) Remedy() string {
-	return fmt.Sprintf("give %s a volume of its own, or mount the volume with readOnly; if it replaces %s, remove %[2]s; or, %s",
-		c.Workload.Name, c.Other.Name, poddata.SharingRemedy)
+func (c Conflict) Remedy() shellword.Remedy {
+	return shellword.Remedyf("give %s a volume of its own, or mount the volume with readOnly; if it replaces %s, remove %[2]s; or, ",
+		c.Workload.Name, c.Other.Name) + poddata.SharingRemedy
 }
 
 // Conflicts returns the pairs of declared workloads that the one-writer rule does not let run together. It lists each

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/succession"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 )
 
 // waitForStop returns the wait for a pod that is expected to stop. hint says why that pod may not have been deleted yet.
-func waitForStop(old podFacts, data poddata.Location, hint string) *succession.Wait {
+func waitForStop(old podFacts, data poddata.Location, hint shellword.Remedy) *succession.Wait {
 	if old.Terminating {
 		hint = "the old pod is killed at the end of its grace period; if it outlasts that, check its disk"
 	}
@@ -30,11 +31,11 @@ func waitForStop(old podFacts, data poddata.Location, hint string) *succession.W
 }
 
 func waitForRemoval(old podFacts, data poddata.Location) *succession.Wait {
-	return waitForStop(old, data, fmt.Sprintf("%s has yet to be removed; correct any problem of its manifest or chart", old.Workload))
+	return waitForStop(old, data, shellword.Remedyf("%s has yet to be removed; correct any problem of its manifest or chart", old.Workload))
 }
 
 func waitForHandover(old podFacts, data poddata.Location) *succession.Wait {
-	return waitForStop(old, data, fmt.Sprintf("%s no longer uses that data, but has yet to replace its pod; check its rollout", old.Workload))
+	return waitForStop(old, data, shellword.Remedyf("%s no longer uses that data, but has yet to replace its pod; check its rollout", old.Workload))
 }
 
 func waitAsOutdated(data poddata.Location) *succession.Wait {
@@ -63,7 +64,7 @@ func waitAsCopy(duplicate, original workload.Key, data poddata.Location) *succes
 // the other workload is the mistake.
 func waitForUnmanagedCopy(other workload.Key, data poddata.Location) *succession.Wait {
 	wait := waitAsCopy(workload.Key{}, other, data)
-	wait.Hint = fmt.Sprintf("delete %s, which is in no file, or give one of the two a volume of its own; or, %s", other, poddata.SharingRemedy)
+	wait.Hint = shellword.Remedyf("delete %s, which is in no file, or give one of the two a volume of its own; or, ", other) + poddata.SharingRemedy
 	return wait
 }
 

@@ -132,27 +132,27 @@ const maxCopyHints = 3
 
 // copyHint returns the remedy if the volumes of a query were backed up under other names. runs are those of the node,
 // the newest first. Only the owner knows which volume was renamed, so each command states its condition.
-func (c *Catalog) copyHint(q Query, runs []Run) string {
-	var hints []string
+func (c *Catalog) copyHint(q Query, runs []Run) shellword.Remedy {
+	var hints []shellword.Remedy
 	for _, old := range c.formerVolumes(q, runs) {
 		source := old.Snapshot + ":" + VolumePath(old.Name)
 		for _, name := range q.Claims {
-			condition := shellword.Prose(fmt.Sprintf("if %s was formerly %s", name, old.Name))
+			condition := shellword.Remedyf("if %s was formerly %s", name, old.Name)
 			switch {
 			case path.IsAbs(name) != path.IsAbs(old.Name):
 			case path.IsAbs(name):
 				extract := shellword.Command("holdfast restic restore", source).Flag("--target DIR")
-				hints = append(hints, fmt.Sprintf("%s, %q copies its files into the new directory DIR", condition, extract))
+				hints = append(hints, shellword.Remedyf("%s, %q copies its files into the new directory DIR", condition, extract))
 			default:
 				replace := shellword.Command("holdfast restic dump", source, "/").Pipe(shellword.Command("holdfast volume import").Flag("--overwrite").Arg(name))
-				hints = append(hints, fmt.Sprintf("%s, stop its application and run %q", condition, replace))
+				hints = append(hints, shellword.Remedyf("%s, stop its application and run %q", condition, replace))
 			}
 		}
 	}
 	if len(hints) == 0 || len(hints) > maxCopyHints {
 		return q.copyTemplate()
 	}
-	return strings.Join(hints, "; ")
+	return shellword.JoinRemedies(hints, "; ")
 }
 
 // formerVolumes returns the parts of the run at a query's time that may have been renamed since, and that can still be
@@ -175,28 +175,28 @@ func (c *Catalog) formerVolumes(q Query, runs []Run) []Part {
 }
 
 // copyTemplate is [Catalog.copyHint] with placeholders for the former names.
-func (q Query) copyTemplate() string {
+func (q Query) copyTemplate() shellword.Remedy {
 	snapshot := "latest"
 	if !q.At.IsZero() {
 		snapshot = "ID"
 	}
 
-	var hints []string
+	var hints []shellword.Remedy
 	if slices.ContainsFunc(q.Claims, func(name string) bool { return !path.IsAbs(name) }) {
 		const old = "/holdfast/claims/OLD"
 		dump := shellword.Command("holdfast restic dump").Flag("--path", old).Arg(snapshot+":"+old, "/")
-		hints = append(hints, fmt.Sprintf("to replace the files of a claim with the backup of another, stop its application and run %q, with each name as NAMESPACE/NAME",
+		hints = append(hints, shellword.Remedyf("to replace the files of a claim with the backup of another, stop its application and run %q, with each name as NAMESPACE/NAME",
 			dump.Pipe(shellword.Command("holdfast volume import --overwrite NEW"))))
 	}
 	if slices.ContainsFunc(q.Claims, path.IsAbs) {
 		const old = "/holdfast/host/OLD"
 		extract := shellword.Command("holdfast restic restore").Flag("--path", old).Arg(snapshot + ":" + old).Flag("--target DIR")
-		hints = append(hints, fmt.Sprintf("to copy a directory that has moved out of a backup, run %q, with its former path in place of /OLD", extract))
+		hints = append(hints, shellword.Remedyf("to copy a directory that has moved out of a backup, run %q, with its former path in place of /OLD", extract))
 	}
 	if !q.At.IsZero() {
 		hints = append(hints, `"holdfast restic snapshots" lists the ID of each backup with its time and path`)
 	}
-	return strings.Join(hints, "; ")
+	return shellword.JoinRemedies(hints, "; ")
 }
 
 // errTooEarly explains that even the oldest run that matches a query is too new.

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // HostUsage is what a node's pods and workloads say about the paths of the host.
@@ -103,7 +104,7 @@ func (u HostUsage) requested(hostPaths []string) sets.Set[string] {
 
 // Warnings reports the annotations that have no effect. hostPaths is the setting backups.hostPaths.
 func (u HostUsage) Warnings(hostPaths []string) (warnings []health.Problem) {
-	warn := func(object health.Object, path, message, hint string) {
+	warn := func(object health.Object, path, message string, hint shellword.Remedy) {
 		warnings = append(warnings, health.Problem{
 			Code: health.HostPathNotBackedUp, Severity: health.Warning, Object: object, Field: path, Message: message, Hint: hint,
 		})
@@ -124,7 +125,7 @@ func (u HostUsage) Warnings(hostPaths []string) (warnings []health.Problem) {
 		if v.Mode != "" && !slices.Contains(modes, v.Mode) && requested.Has(v.Path) {
 			requested.Delete(v.Path)
 			message := fmt.Sprintf("the annotation %s has the invalid value %q, so backups use the mode of another request", wellknown.BackupVolumePrefix+v.Name, v.Mode)
-			warn(host, v.Path, message, "use one of "+strings.Join(modes, ", "))
+			warn(host, v.Path, message, shellword.Remedyf("use one of %s", strings.Join(modes, ", ")))
 		}
 	}
 	return warnings

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -233,7 +234,7 @@ func (s *Writer) Problems() []health.Problem {
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
 		Since:    s.pendingSince,
-		Hint:     "check that " + s.dir + " is mounted, writable and has free space, or set snapshots.dir to another directory",
+		Hint:     shellword.Remedyf("check that %s is mounted, writable and has free space, or set snapshots.dir to another directory", s.dir),
 	}
 	switch {
 	case errors.Is(s.err, etcdstore.ErrDamaged):

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
@@ -13,13 +14,13 @@ import (
 const fullReadThreshold = 32 << 20
 
 // FullReadHint returns the remedy for a claim or a host directory that each run reads whole.
-func FullReadHint(isClaim bool) string {
+func FullReadHint(isClaim bool) shellword.Remedy {
 	annotate := "give the pod's template the annotation " + wellknown.BackupVolumePrefix + "VOLUME: " + wellknown.BackupLive
 	if isClaim {
 		annotate = "annotate the claim with " + wellknown.Backup + "=" + wellknown.BackupLive
 	}
-	return "if it contains no database, " + annotate + ", so that backups read only changed files and freeze nothing; " +
-		"otherwise move it to ext4, XFS, btrfs or ZFS"
+	return shellword.Remedyf("if it contains no database, %s, so that backups read only changed files and freeze nothing; "+
+		"otherwise move it to ext4, XFS, btrfs or ZFS", annotate)
 }
 
 func fullReadProblem(p Part) health.Problem {

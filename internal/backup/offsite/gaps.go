@@ -1,7 +1,6 @@
 package offsite
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -9,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // modeNone is the mode that a report shows for a path that backups omit, although it is not excluded.
@@ -38,10 +38,10 @@ func gapProblem(p Part) health.Problem {
 			wellknown.BackupExcludePaths + "; this warning ends with the next backup at the latest"
 	case coverage.File:
 		problem.Message = "this hostPath volume is a single file, and scheduled backups include only directories"
-		problem.Hint = fmt.Sprintf("add its directory to backups.hostPaths, or give the pod's template the annotation %s: exclude if it needs no backup", p.Undecided)
+		problem.Hint = shellword.Remedyf("add its directory to backups.hostPaths, or give the pod's template the annotation %s: exclude if it needs no backup", p.Undecided)
 	default:
 		problem.Message = "the last scheduled backup omitted this hostPath volume, to which a pod could write"
-		problem.Hint = fmt.Sprintf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
+		problem.Hint = shellword.Remedyf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
 	}
 	return problem
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -50,8 +51,8 @@ func (s Status) NextSubset(subsets int) int {
 
 // A Failure is an error and its remedy.
 type Failure struct {
-	Message string `json:"message"`
-	Hint    string `json:"hint,omitempty"`
+	Message string           `json:"message"`
+	Hint    shellword.Remedy `json:"hint,omitempty"`
 }
 
 // A Part is a claim, a host directory, the images or the key file, as of the last state that was stored.

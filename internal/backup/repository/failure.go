@@ -2,18 +2,18 @@ package repository
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // RepairHint returns the remedy for damaged data in the repository.
-func RepairHint(in *instance.Instance) string {
-	return fmt.Sprintf("run %q, which loses nothing; no backup expires until a check has passed", in.Holdfast("backup").Flag("--now --repair"))
+func RepairHint(in *instance.Instance) shellword.Remedy {
+	return shellword.Remedyf("run %q, which loses nothing; no backup expires until a check has passed", in.Holdfast("backup").Flag("--now --repair"))
 }
 
 // The reasons for which a run creates no repository.
@@ -28,15 +28,15 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	backUp := in.Holdfast("backup").Flag("--now")
 	switch {
 	case errors.Is(err, ErrGone):
-		f.Hint = fmt.Sprintf("mount its disk, or check its address; if it is lost, %q creates an empty one, and %q fills it", in.Holdfast("restic", "init"), backUp)
+		f.Hint = shellword.Remedyf("mount its disk, or check its address; if it is lost, %q creates an empty one, and %q fills it", in.Holdfast("restic", "init"), backUp)
 	case errors.Is(err, ErrOwnDisk):
-		f.Hint = fmt.Sprintf("mount its disk; or, to create it there, run %q", backUp)
+		f.Hint = shellword.Remedyf("mount its disk; or, to create it there, run %q", backUp)
 	case errors.Is(err, restic.ErrPassword):
 		f.Hint = "put the repository's password into backups.passwordFile"
 	case errors.Is(err, restic.ErrCredentials):
 		f.Hint = "check the credentials in backups.environmentFile, and what the storage permits them"
 	case errors.Is(err, restic.ErrHostKey):
-		f.Hint = fmt.Sprintf("give ssh the host and port of backups.repository, written in the same way; then run %q", backUp)
+		f.Hint = shellword.Remedyf("give ssh the host and port of backups.repository, written in the same way; then run %q", backUp)
 	case errors.Is(err, restic.ErrUnreachable):
 		f.Hint = "check the network and backups.repository; the node keeps trying"
 	case errors.Is(err, restic.ErrUnknownCA):

@@ -31,12 +31,12 @@ func planVolumes(ctx context.Context, session *claimdata.Session, backup *archiv
 	return plan, err
 }
 
-func excludeHint(refused *claimdata.RefusedError) string {
+func excludeHint(refused *claimdata.RefusedError) shellword.Remedy {
 	var flags shellword.Line
 	for _, claim := range refused.Claims {
 		flags = flags.Flag("--exclude-claim", claim)
 	}
-	return fmt.Sprintf("Nothing was changed. To restore the rest, add %s", flags)
+	return shellword.Remedyf("Nothing was changed. To restore the rest, add %s", flags)
 }
 
 // A Confirm returns an error unless the operator accepts that data is erased. A nil Confirm accepts that.

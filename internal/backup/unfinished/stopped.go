@@ -2,7 +2,6 @@ package unfinished
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -76,7 +75,7 @@ func StoppedProblems(root string, apps []control.Application) (problems []health
 				Object:   control.ApplicationObject(app.Name),
 				Since:    info.ModTime(),
 				Message:  "a restore or an undo has stopped it, and has ended without starting it again",
-				Hint:     fmt.Sprintf("repeat that command, and then run %q", shellword.Command("holdfast start", app.Name)),
+				Hint:     shellword.Remedyf("repeat that command, and then run %q", shellword.Command("holdfast start", app.Name)),
 			})
 		}
 	}

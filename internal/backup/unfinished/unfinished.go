@@ -11,7 +11,6 @@ package unfinished
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -90,8 +89,8 @@ func claimRestoreProblems(root string) []health.Problem {
 		Object:   health.Object{Kind: "Host"},
 		Since:    info.ModTime(),
 		Message:  "the restore of these volumes has not finished, and backups replace no file meanwhile: " + strings.Join(Claims(root), ", "),
-		Hint: fmt.Sprintf(`unless the command is still running, repeat the restore with --overwrite, or repeat the undo; `+
-			"or accept the volumes as they are, and remove %s; then start any application that the restore has left Stopped", shellword.Prose(file)),
+		Hint: shellword.Remedyf(`unless the command is still running, repeat the restore with --overwrite, or repeat the undo; `+
+			"or accept the volumes as they are, and remove %s; then start any application that the restore has left Stopped", file),
 	}}
 }
 
@@ -107,8 +106,8 @@ func nodeRestoreProblems(root string) []health.Problem {
 		Object:   health.Object{Kind: "Host"},
 		Since:    info.ModTime(),
 		Message:  "a restore was interrupted: some claims may have the data of the backup, but the API objects were not restored",
-		Hint: fmt.Sprintf(`run "holdfast down", and repeat the restore with --overwrite, which replaces what pods have written since; `+
-			"or accept the node as it is, and remove %s", shellword.Prose(file)),
+		Hint: shellword.Remedyf(`run "holdfast down", and repeat the restore with --overwrite, which replaces what pods have written since; `+
+			"or accept the node as it is, and remove %s", file),
 	}}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -182,15 +183,15 @@ func (u *job) dropDamagedData(ctx context.Context, brokenPacks []string) (err er
 }
 
 // checkHint returns the remedy for a check that has failed.
-func (u *job) checkHint(failure error) string {
+func (u *job) checkHint(failure error) shellword.Remedy {
 	backUp := u.Node.Holdfast("backup").Flag("--now")
 	// No command of restic repairs or removes such a file.
 	if kind, prefix := restic.CorruptFile(failure); kind == "snapshot" {
-		return fmt.Sprintf("one snapshot is lost: on the storage, move the file snapshots/%s* out of the repository, and then run %q", prefix, backUp)
+		return shellword.Remedyf("one snapshot is lost: on the storage, move the file snapshots/%s* out of the repository, and then run %q", prefix, backUp)
 	}
 	if !u.Repair {
 		return repository.RepairHint(u.Node)
 	}
-	return fmt.Sprintf(`earlier backups lack data that the node no longer has; to give that data up for good, `+
+	return shellword.Remedyf(`earlier backups lack data that the node no longer has; to give that data up for good, `+
 		`run %q, which names the files, and then %q`, u.Node.Holdfast("restic", "repair", "snapshots").Flag("--forget"), backUp)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -56,7 +57,7 @@ func isPostponed(ctx context.Context, err error) bool {
 }
 
 // record records the result of a task, unless the task is postponed.
-func (u *job) record(ctx context.Context, result error, hint string, taskOf func(*offsite.Status) *offsite.Task) (recorded bool) {
+func (u *job) record(ctx context.Context, result error, hint shellword.Remedy, taskOf func(*offsite.Status) *offsite.Task) (recorded bool) {
 	if isPostponed(ctx, result) {
 		u.Progress.Step(fmt.Sprintf("Warning: postponed to the next backup: %v", cmp.Or(result, ctx.Err())))
 		return false

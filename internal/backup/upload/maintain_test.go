@@ -182,7 +182,7 @@ func TestCorruptSnapshotIsNamed(t *testing.T) {
 	h.backUp()
 	id := h.Runs()[0].ID
 	backuphost.FlipBit(t, filepath.Join(h.Settings.Backups.Repository, "snapshots", id))
-	if hint := h.mustRun(Config{Check: true}).Status.Check.Failure.Hint; !strings.Contains(hint, "move the file snapshots/"+id[:10]) {
+	if hint := h.mustRun(Config{Check: true}).Status.Check.Failure.Hint; !strings.Contains(string(hint), "move the file snapshots/"+id[:10]) {
 		t.Errorf("got the hint %q, want it to name the file", hint)
 	}
 }

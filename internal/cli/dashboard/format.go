@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
@@ -75,8 +76,8 @@ func templateFuncs() template.FuncMap {
 		"level":       problemLevel,
 		"isAboutHost": isAboutHost,
 		"subject":     problemSubject,
-		"splitRemedy": remedytext.Split,
-		"remedyLines": remedytext.Lines,
+		"splitRemedy": func(r shellword.Remedy) []remedytext.Part { return remedytext.Split(string(r)) },
+		"remedyLines": func(r shellword.Remedy) []remedytext.Part { return remedytext.Lines(string(r)) },
 		"plural":      plural,
 		"visible":     cli.Visible,
 	}

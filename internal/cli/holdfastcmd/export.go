@@ -139,7 +139,7 @@ func (o *exportOptions) print(w io.Writer, in *instance.Instance, plan *clustere
 	fmt.Fprintln(w, "\nWhat is different in a cluster:")
 	for _, note := range plan.Notes {
 		fmt.Fprintln(w, "\n"+note.Code)
-		paragraph("  ", note.Message+" "+note.Hint)
+		paragraph("  ", note.Message+" "+string(note.Hint))
 		for _, subject := range note.Subjects {
 			fmt.Fprintln(w, "    "+cli.Visible(subject))
 		}

@@ -71,7 +71,7 @@ func withHint(f offsite.Failure) string {
 	if f.Hint == "" {
 		return f.Message
 	}
-	return f.Message + "; " + f.Hint
+	return f.Message + "; " + string(f.Hint)
 }
 
 func reportUpload(out *meter, done upload.Result, mustCheck bool) error {

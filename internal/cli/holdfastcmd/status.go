@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -92,7 +93,7 @@ func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Repor
 	target, err := lookUp(cmd.Context(), r.Applications, report, name, defaultScope())
 	if err != nil {
 		if p := r.Incomplete(); p != nil && len(r.Applications) == 0 {
-			return &exitError{exitProblems, errors.New(p.Message + "; " + p.Hint)}
+			return &exitError{exitProblems, errors.New(p.Message + "; " + string(p.Hint))}
 		}
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
 	}
@@ -136,7 +137,7 @@ func noteRootDir(cmd *cobra.Command, in *instance.Instance, format cli.Format, p
 	if format != cli.Table && format != cli.Wide {
 		return
 	}
-	omitsRootDir := func(p health.Problem) bool { return suggestsDefaultNode(p.Hint, "") }
+	omitsRootDir := func(p health.Problem) bool { return suggestsDefaultNode(string(p.Hint), "") }
 	if in.Root != instance.DefaultRoot && cmd.Flags().Changed("root-dir") && slices.ContainsFunc(problems, omitsRootDir) {
 		fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "\nIn the remedies above, write %q for this node.\n", in.Holdfast())
 	}
@@ -159,7 +160,7 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 		return nil, err
 	}
 	for i := range report.Problems {
-		report.Problems[i].Hint = "start it with " + in.UpCommand().Quoted()
+		report.Problems[i].Hint = shellword.Remedyf("start it with %q", in.UpCommand())
 	}
 	return report, nil
 }

@@ -60,7 +60,7 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 		printRemedy(w, f.Hint, 0)
 	}
 	for _, p := range d.Warnings {
-		if remedytext.Lines(p.Hint) == nil {
+		if remedytext.Lines(string(p.Hint)) == nil {
 			fmt.Fprintln(w, "Warning: "+lineWithHint(p))
 		} else {
 			fmt.Fprintln(w, "Warning: "+ProblemLine(p))

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -114,10 +115,10 @@ func printProblem(w io.Writer, p health.Problem, format cli.Format, width int, n
 }
 
 // printRemedy writes a remedy, if there is one. If it lists steps, each command gets its own line, which is never wrapped.
-func printRemedy(w io.Writer, remedy string, width int) {
-	lines := remedytext.Lines(remedy)
+func printRemedy(w io.Writer, remedy shellword.Remedy, width int) {
+	lines := remedytext.Lines(string(remedy))
 	if lines == nil && remedy != "" {
-		lines = []remedytext.Part{{Text: remedy}}
+		lines = []remedytext.Part{{Text: string(remedy)}}
 	}
 	for _, line := range lines {
 		if line.IsCommand {

@@ -52,7 +52,7 @@ func replacedRows(list []claimdata.Replaced, others []DiskRow, command shellword
 		}
 		status := lifecycle.Status{Path: r.Dir, Owner: r.Claim, State: lifecycle.StateTrash, Reason: reason}
 		if r.CanBeUndone {
-			status.Hint = fmt.Sprintf("%q undoes its last restore", command.Arg("restore").Flag("--undo --claim", r.Claim))
+			status.Hint = shellword.Remedyf("%q undoes its last restore", command.Arg("restore").Flag("--undo --claim", r.Claim))
 		}
 		rows = append(rows, DiskRow{Name: r.Name, Status: status, Replaced: true})
 	}

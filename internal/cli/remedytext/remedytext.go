@@ -2,8 +2,8 @@
 // them ready to copy.
 //
 // A remedy is one line. A command in it is a program with arguments, in double quotes and in the notation of
-// [shellword.Line]. Free text in its sentences has no double quotes ([shellword.Prose]), and so cannot imitate
-// a command. What has any other shell syntax is text, such as a command in which an earlier release left a field unquoted.
+// [shellword.Line]. Free text in its sentences cannot imitate a command ([shellword.Remedyf]).
+// What has any other shell syntax is text, such as a command in which an earlier release left a field unquoted.
 //
 // Everything here is a pure function.
 package remedytext

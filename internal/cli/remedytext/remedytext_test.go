@@ -72,7 +72,7 @@ func FuzzSplit(f *testing.F) {
 		f.Add(text, text)
 	}
 	f.Fuzz(func(t *testing.T, prose, arg string) {
-		prose = shellword.Prose(prose)
+		prose = string(shellword.Remedyf("%s", prose))
 		command := shellword.Command("holdfast start", arg).Flag("--claim=", arg)
 		want := []Part{{Text: prose}, {Text: command.String(), IsCommand: true}, {Text: prose}}
 		if got := Split(prose + command.Quoted() + prose); !slices.Equal(got, want) {

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // capabilityNames are the capabilities of Linux 5.9 and later, and the name for all of them.
@@ -50,16 +51,16 @@ func checkCapabilities(d Document, path string, containers []corev1.Container) [
 }
 
 // capabilityHint returns the remedy for an unknown capability, or "" for a known one.
-func capabilityHint(name string) string {
+func capabilityHint(name string) shellword.Remedy {
 	known := strings.Fields(capabilityNames)
 	name, prefixed := strings.CutPrefix(strings.ToUpper(name), "CAP_")
 	switch nearest := Nearest(name, known); {
 	case slices.Contains(known, name) && !prefixed:
 		return ""
 	case slices.Contains(known, name):
-		return "write " + name + ", without the prefix CAP_"
+		return shellword.Remedyf("write %s, without the prefix CAP_", name)
 	case nearest != "":
-		return fmt.Sprintf("did you mean %q?", nearest)
+		return shellword.Remedyf("did you mean %q?", nearest)
 	default:
 		return "capabilities(7) lists them; write the name without the prefix CAP_"
 	}

@@ -18,6 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	kjson "sigs.k8s.io/json"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // maxProblems limits the problems reported for one document.
@@ -40,7 +42,7 @@ type typeMeta struct{ apiVersion, kind string }
 
 // report records a problem at a field path of the document. suggestion is the probable correct
 // spelling, and hint is the remedy. Either may be empty.
-func (d *decoder) report(line, col int, reason Reason, path, message, suggestion, hint string) {
+func (d *decoder) report(line, col int, reason Reason, path, message, suggestion string, hint shellword.Remedy) {
 	problems := &d.problems
 	if d.ignores(reason) {
 		problems = &d.ignored
@@ -179,7 +181,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 			missing = "apiVersion"
 		}
 		guess := d.guess(root, missing)
-		hint := ""
+		var hint shellword.Remedy
 		if guess == "" {
 			hint = "every document needs `apiVersion:` and `kind:`"
 		}
@@ -227,7 +229,7 @@ func (d *decoder) guess(root *value, missing string) string {
 	return ""
 }
 
-func (d *decoder) nameHint(root *value) string {
+func (d *decoder) nameHint(root *value) shellword.Remedy {
 	meta := root.get("metadata")
 	if meta.get("generateName") != nil {
 		return "generateName cannot be used in a file that is read repeatedly"
@@ -235,7 +237,7 @@ func (d *decoder) nameHint(root *value) string {
 	if n := meta.get("name"); n != nil && n.shape == scalar {
 		isEmpty := n.data == nil || n.data == ""
 		if !isEmpty {
-			return "a name is a string: put " + n.text + " in quotes"
+			return shellword.Remedyf("a name is a string: put %s in quotes", n.text)
 		}
 	}
 	return "every object in a file needs a name"
@@ -370,7 +372,7 @@ func ErrorMessage(e *field.Error) string {
 }
 
 // advise returns the nearest supported value, or a remedy for the error.
-func advise(e *field.Error) (suggestion, hint string) {
+func advise(e *field.Error) (suggestion string, hint shellword.Remedy) {
 	bad := fmt.Sprint(e.BadValue)
 	switch e.Type {
 	case field.ErrorTypeNotSupported:
@@ -390,7 +392,7 @@ func advise(e *field.Error) (suggestion, hint string) {
 		mode, err := strconv.ParseUint(bad, 8, 9)
 		isMode := strings.HasSuffix(e.Field, ".defaultMode") || strings.HasSuffix(e.Field, ".mode")
 		if isMode && err == nil {
-			return "", fmt.Sprintf("%s is read as a decimal number; write 0%s in YAML, or %d", bad, bad, mode)
+			return "", shellword.Remedyf("%s is read as a decimal number; write 0%s in YAML, or %d", bad, bad, mode)
 		}
 		return "", ""
 	}

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -83,7 +84,7 @@ func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 
 // Problem returns a problem located at a field of the document, such as `spec.volumes[0].secret`.
 // It is for checks that run after parsing.
-func (d Document) Problem(reason Reason, fieldPath, message, hint string) Problem {
+func (d Document) Problem(reason Reason, fieldPath, message string, hint shellword.Remedy) Problem {
 	problem := Problem{
 		File: d.File, Line: d.Line, Reason: reason,
 		Object: d.Key.object(),
@@ -98,7 +99,7 @@ func (d Document) Problem(reason Reason, fieldPath, message, hint string) Proble
 
 // Duplicate returns the problem of d defining the same object as first.
 func (d Document) Duplicate(first Document) Problem {
-	hint := "rename or delete one of the two"
+	hint := shellword.Remedyf("rename or delete one of the two")
 	if d.Key.Namespace != "" && d.Key.Namespace == first.Key.Namespace {
 		hint += ", or give each its own namespace"
 	}

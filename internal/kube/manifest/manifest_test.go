@@ -326,7 +326,7 @@ func TestDuplicateRemedy(t *testing.T) {
 		"cluster-scoped":            {class, class, rename},
 		"two charts of one release": {Key{Kind: "HelmChart", Namespace: "a", Name: "db"}, Key{Kind: "HelmChart", Namespace: "b", Name: "db"}, rename},
 	} {
-		if got := (Document{Key: tc.second}).Duplicate(Document{Key: tc.first}).Hint; got != tc.want {
+		if got := (Document{Key: tc.second}).Duplicate(Document{Key: tc.first}).Hint; string(got) != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}

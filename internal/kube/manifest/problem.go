@@ -1,12 +1,11 @@
 package manifest
 
 import (
-	"fmt"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Reason classifies a problem, for metrics and events.
@@ -42,11 +41,15 @@ func (k Key) object() health.Object {
 }
 
 // withSuggestion starts a remedy with the probable correct spelling, unless that is empty.
-func withSuggestion(spelling, hint string) string {
+func withSuggestion(spelling string, hint shellword.Remedy) shellword.Remedy {
 	if spelling == "" {
 		return hint
 	}
-	return strings.TrimSpace(fmt.Sprintf("did you mean %q? %s", spelling, hint))
+	question := shellword.Remedyf("did you mean %q?", spelling)
+	if hint == "" {
+		return question
+	}
+	return question + " " + hint
 }
 
 // Identity returns the problem without its time and line numbers, including those in its message,

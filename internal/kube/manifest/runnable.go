@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // minLimit is a size in bytes below which no container can start. A smaller
@@ -81,7 +82,7 @@ type runnableChecker struct {
 	problems []Problem
 }
 
-func (c *runnableChecker) report(field, message, hint string) {
+func (c *runnableChecker) report(field, message string, hint shellword.Remedy) {
 	c.problems = append(c.problems, c.doc.Problem(ReasonRejected, field, message, hint))
 }
 
@@ -97,7 +98,7 @@ func (c *runnableChecker) image(field, image string) {
 	if _, err := reference.ParseAnyReference(image); err == nil {
 		return
 	}
-	hint := "write [registry/]name[:tag][@digest], with the name in lower case"
+	hint := shellword.Remedyf("write [registry/]name[:tag][@digest], with the name in lower case")
 	if strings.ContainsAny(image, "${") {
 		hint = "variables are not expanded; write the value"
 	}
@@ -115,9 +116,9 @@ func (c *runnableChecker) limits(field string, limits corev1.ResourceList) {
 	}
 }
 
-func unitHint(q resource.Quantity) string {
+func unitHint(q resource.Quantity) shellword.Remedy {
 	if number, ok := strings.CutSuffix(q.String(), "m"); ok {
-		return fmt.Sprintf(`the suffix "m" means thousandths; write %sMi`, number)
+		return shellword.Remedyf(`the suffix "m" means thousandths; write %sMi`, number)
 	}
 	return "write the size with a unit, such as 512Mi"
 }

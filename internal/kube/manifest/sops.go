@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // SOPS replaces each value that it encrypts with a text that begins with CiphertextPrefix, and adds the
@@ -58,7 +60,7 @@ func (d *decoder) hasEncryptedType(root *value) bool {
 	return false
 }
 
-func (d *decoder) reportAt(root *value, path, message, hint string) {
+func (d *decoder) reportAt(root *value, path, message string, hint shellword.Remedy) {
 	line, col := root.locate(path)
 	d.report(line, col, ReasonInvalid, path, message, "", hint)
 }
@@ -154,7 +156,7 @@ const strayMessage = "is SOPS ciphertext that would not be decrypted"
 
 // strayCiphertext returns a problem for each value of a Secret that isCiphertext accepts. No node would
 // decrypt such a value.
-func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint string) []Problem {
+func strayCiphertext(d Document, isCiphertext func(value []byte) bool, hint shellword.Remedy) []Problem {
 	secret, ok := d.Object.(*corev1.Secret)
 	if !ok {
 		return nil

@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // check compares the document with a Go type: every key must be a field of the type and appear
@@ -52,7 +54,7 @@ type checker struct {
 	root reflect.Type // the type of the whole document
 }
 
-func (c *checker) wrongType(v *value, path, want, hint string) {
+func (c *checker) wrongType(v *value, path, want string, hint shellword.Remedy) {
 	got := v.describe()
 	if c.isConfidential(path) {
 		got = v.describeKind()
@@ -129,7 +131,7 @@ func (c *checker) object(v *value, t reflect.Type, path string) {
 	}
 }
 
-func (c *checker) mappingHint(v *value, t reflect.Type) string {
+func (c *checker) mappingHint(v *value, t reflect.Type) shellword.Remedy {
 	names := fieldsOf(t).names
 	if v.shape == sequence {
 		return "write its fields without the \"- \""
@@ -137,7 +139,7 @@ func (c *checker) mappingHint(v *value, t reflect.Type) string {
 	if len(names) > 6 {
 		names = names[:6]
 	}
-	return "its fields are " + strings.Join(names, ", ")
+	return shellword.Remedyf("its fields are %s", strings.Join(names, ", "))
 }
 
 func (c *checker) dictionary(v *value, t reflect.Type, path string) {
@@ -156,9 +158,9 @@ func (c *checker) list(v *value, t reflect.Type, path string) {
 		return
 	}
 	if v.shape != sequence {
-		hint := "begin each item with \"- \""
+		hint := shellword.Remedyf("begin each item with \"- \"")
 		if v.shape == scalar && !c.isConfidential(path) {
-			hint = "write [" + v.text + "], or one item per line, starting with \"- \""
+			hint = shellword.Remedyf(`write [%s], or one item per line, starting with "- "`, v.text)
 		}
 		c.wrongType(v, path, "a list", hint)
 		return
@@ -176,9 +178,9 @@ func (c *checker) text(v *value, path string) {
 	if _, ok := v.data.(string); ok {
 		return
 	}
-	hint := "put it in quotes"
+	hint := shellword.Remedyf("put it in quotes")
 	if !c.isConfidential(path) {
-		hint += fmt.Sprintf(": %q", v.text)
+		hint += shellword.Remedyf(": %q", v.text)
 	}
 	c.wrongType(v, path, "a string", hint)
 }
@@ -189,21 +191,21 @@ func (c *checker) boolean(v *value, path string) {
 			return
 		}
 	}
-	hint := "write true or false"
+	hint := shellword.Remedyf("write true or false")
 	if v.text == "true" || v.text == "false" {
-		hint = "write " + v.text + " without quotes"
+		hint = shellword.Remedyf("write %s without quotes", v.text)
 	}
 	c.wrongType(v, path, "a boolean", hint)
 }
 
 func (c *checker) integer(v *value, t reflect.Type, path string) {
-	hint := ""
+	var hint shellword.Remedy
 	switch n := v.data.(type) {
 	case int64:
 		if !reflect.Zero(t).CanInt() || !reflect.Zero(t).OverflowInt(n) {
 			return
 		}
-		hint = fmt.Sprintf("it has at most %d bits", t.Bits())
+		hint = shellword.Remedyf("it has at most %d bits", t.Bits())
 	case float64:
 		// kubectl accepts 1.0 for 1.
 		isExactInteger := n == math.Trunc(n) && math.Abs(n) < 1<<53
@@ -213,7 +215,7 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 	case string:
 		hint = "write a whole number, without a unit"
 		if _, err := strconv.ParseFloat(n, 64); err == nil {
-			hint = "write " + n + " without quotes"
+			hint = shellword.Remedyf("write %s without quotes", n)
 		}
 	}
 	c.wrongType(v, path, "an integer", hint)
@@ -229,7 +231,7 @@ func (c *checker) binary(v *value, path string) {
 	unwrapped := strings.NewReplacer("\n", "", "\r", "").Replace(s)
 	if _, err := base64.StdEncoding.DecodeString(unwrapped); err != nil {
 		// The value is omitted: it may be a secret written in the wrong field.
-		hint := "encode it with `base64`"
+		hint := shellword.Remedyf("encode it with `base64`")
 		if c.key.Kind == "Secret" {
 			hint = "encode it with `base64`, or write plain text under `stringData`"
 		}
@@ -252,7 +254,7 @@ func (c *checker) unmarshaler(v *value, t reflect.Type, path string) {
 		if c.parser == nil { // the quantities of settings are sizes
 			examples = "512Ki, 10Mi or 1Gi"
 		}
-		c.wrongType(v, path, "a quantity", "such as "+examples+"; a size has no B and no space")
+		c.wrongType(v, path, "a quantity", shellword.Remedyf("such as %s; a size has no B and no space", examples))
 	case reflect.TypeFor[intstr.IntOrString]():
 		c.wrongType(v, path, "a number or string", "such as 80 or \"http\"")
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():

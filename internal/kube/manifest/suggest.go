@@ -2,10 +2,11 @@ package manifest
 
 import (
 	"cmp"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // fields are the JSON fields of a struct, in declaration order.
@@ -113,14 +114,14 @@ var foreignFields = map[string]string{
 
 // advise suggests a replacement for an unknown key: a similarly spelled field of this struct, or
 // the place where the field belongs.
-func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hint string) {
+func (c *checker) advise(m member, t reflect.Type, path string) (suggestion string, hint shellword.Remedy) {
 	names := fieldsOf(t).names
 	near := Nearest(m.name, names)
 	if near != "" && distance(strings.ToLower(near), strings.ToLower(m.name)) <= 1 {
 		return near, ""
 	}
 	if word, ok := foreignFields[strings.ToLower(m.name)]; ok && hasField(t, word) {
-		return "", fmt.Sprintf("here it is %q", word)
+		return "", shellword.Remedyf("here it is %q", word)
 	}
 	if longer := longerFieldName(m, t); longer != "" {
 		return longer, ""
@@ -135,9 +136,9 @@ func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hin
 		return "", place
 	}
 	if len(names) > 12 {
-		return "", "remove it; see " + c.reference() + " for the fields of " + cmp.Or(path, c.key.Kind, "this file")
+		return "", shellword.Remedyf("remove it; see %s for the fields of %s", c.reference(), cmp.Or(path, c.key.Kind, "this file"))
 	}
-	return "", "remove it, or write one of " + strings.Join(names, ", ")
+	return "", shellword.Remedyf("remove it, or write one of %s", strings.Join(names, ", "))
 }
 
 // reference returns the page that lists the fields of the document.
@@ -178,7 +179,7 @@ func longerFieldName(m member, t reflect.Type) string {
 
 // findElsewhere searches the object's type for another field that accepts the value and whose name is
 // within maxDistance edits of the key. It returns a hint that names the field's place.
-func (c *checker) findElsewhere(m member, path string, maxDistance int) (string, bool) {
+func (c *checker) findElsewhere(m member, path string, maxDistance int) (shellword.Remedy, bool) {
 	return c.search(path, func(name string) bool {
 		return distance(strings.ToLower(name), strings.ToLower(m.name)) <= maxDistance
 	}, m)
@@ -196,7 +197,7 @@ type place struct {
 
 // search returns a hint naming the matching field nearest to path. Fields with required parents win
 // ties.
-func (c *checker) search(path string, fits func(name string) bool, m member) (string, bool) {
+func (c *checker) search(path string, fits func(name string) bool, m member) (shellword.Remedy, bool) {
 	var found []place
 	collect(c.root, nil, true, map[reflect.Type]bool{}, func(p place, t reflect.Type) {
 		if fits(p.name) && accepts(t, m.value) {
@@ -216,15 +217,15 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 			cmp.Compare(len(a.steps), len(b.steps)),
 		)
 	})
-	where := "the top level"
+	where := shellword.Remedyf("the top level")
 	if len(best.steps) > 0 {
 		dotted := strings.Join(best.steps, ".")
-		where = fmt.Sprintf("%q", strings.ReplaceAll(dotted, ".[]", "[]"))
+		where = shellword.Remedyf("%q", strings.ReplaceAll(dotted, ".[]", "[]"))
 	}
 	if best.name != m.name {
-		return fmt.Sprintf("the field is %q, and it belongs in %s", best.name, where), true
+		return shellword.Remedyf("the field is %q, and it belongs in %s", best.name, where), true
 	}
-	return "it belongs in " + where, true
+	return shellword.Remedyf("it belongs in %s", where), true
 }
 
 // collect visits every field below a struct. It does not recurse into a type from within itself,

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -239,7 +241,7 @@ func jsonTree(data []byte) (*value, []Problem) {
 }
 
 // jsonHint returns the remedy for an error between before and after.
-func jsonHint(before, after []byte) string {
+func jsonHint(before, after []byte) shellword.Remedy {
 	startsWith := func(chars string) bool { return len(after) > 0 && strings.IndexByte(chars, after[0]) >= 0 }
 	switch {
 	case startsWith("/#"):

@@ -14,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -167,7 +168,10 @@ var (
 )
 
 // syntaxHints lists remedies for the YAML parser's most frequent errors.
-var syntaxHints = []struct{ message, hint string }{
+var syntaxHints = []struct {
+	message string
+	hint    shellword.Remedy
+}{
 	{"mapping values are not allowed", "a value that contains \": \" needs quotes, or the indentation is wrong"},
 	{"did not find expected key", "check the indentation of this line and of the one before it"},
 	{"could not find expected ':'", "a key needs a colon and a space after it"},
@@ -217,7 +221,7 @@ type yamlBuilder struct {
 	problems []Problem
 }
 
-func (b *yamlBuilder) report(n *yaml.Node, message, hint string) {
+func (b *yamlBuilder) report(n *yaml.Node, message string, hint shellword.Remedy) {
 	b.problems = append(b.problems, Problem{
 		Line: b.line + n.Line, Column: n.Column, Reason: ReasonSyntax, Message: message, Hint: hint,
 	})

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Problem is one cause of failure or risk that lasts until it is fixed. Its JSON keys are a public
@@ -30,9 +32,9 @@ type Problem struct {
 	// Origin is where the field is written, if File is a kustomization that has read it from another file.
 	Origin Position `json:"origin,omitzero"`
 
-	Message string    `json:"message"`        // the cause, in one line
-	Hint    string    `json:"hint,omitempty"` // the remedy; it says so if it erases data
-	Since   time.Time `json:"since,omitzero"` // zero if unknown
+	Message string           `json:"message"`        // the cause, in one line
+	Hint    shellword.Remedy `json:"hint,omitempty"` // the remedy; it says so if it erases data
+	Since   time.Time        `json:"since,omitzero"` // zero if unknown
 
 	// Silenced means that the owner has turned off notifications of the problem.
 	Silenced bool `json:"silenced,omitempty"`
@@ -84,7 +86,7 @@ func (p Problem) Place() string {
 }
 
 // String formats the problem as one line, with its remedy.
-func (p Problem) String() string { return joinKnown("; ", p.Summary(), p.Hint) }
+func (p Problem) String() string { return joinKnown("; ", p.Summary(), string(p.Hint)) }
 
 // Summary formats the problem as one line: place, object, field and cause.
 func (p Problem) Summary() string {

@@ -82,10 +82,6 @@ func (l Line) Format(f fmt.State, verb rune) {
 	_, _ = io.WriteString(f, text) // fmt reports a failed write to its own caller.
 }
 
-// Prose returns free text, such as a path from a pod or another program's error, for the sentences of a remedy.
-// Double quotes mark the commands there, so it replaces them with single quotes.
-func Prose(text string) string { return strings.ReplaceAll(text, `"`, "'") }
-
 func join(text, word string) string {
 	if text == "" {
 		return word

@@ -10,13 +10,15 @@ import (
 	"regexp"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // An Error describes text that cannot be decoded without guessing.
 type Error struct {
 	Line    int // starts at 1
 	Message string
-	Hint    string // the remedy
+	Hint    shellword.Remedy // the remedy
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %s; %s", e.Line, e.Message, e.Hint) }

@@ -122,16 +122,16 @@ func (b Block) String() string {
 }
 
 // Remedy returns the commands that add the rules.
-func (b Block) Remedy() string {
+func (b Block) Remedy() shellword.Remedy {
 	const persist = ", and add the same to the firewall's configuration"
 	if c := b.Chain; c.command != "" {
-		return "run " + shellword.Command("", string(c.command)).Flag("-I", c.Name).Flag(iptablesRule).Quoted() + persist
+		return shellword.Remedyf("run %q"+persist, shellword.Command("", string(c.command)).Flag("-I", c.Name).Flag(iptablesRule))
 	}
 	var commands []string
 	for _, rule := range b.Rules {
 		commands = append(commands, "insert rule "+b.Chain.String()+" "+rule)
 	}
-	return "run " + shellword.Command("nft", strings.Join(commands, "; ")).Quoted() + persist
+	return shellword.Remedyf("run %q"+persist, shellword.Command("nft", strings.Join(commands, "; ")))
 }
 
 // Check returns the chains that certainly drop traffic of the network. A rule that names the bridge

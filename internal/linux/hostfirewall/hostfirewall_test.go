@@ -69,7 +69,7 @@ func TestCheck(t *testing.T) {
 			if got := strings.Join(blocks[0].Traffic, ", "); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
-			if left := applyAndCheck(strings.Split(blocks[0].Remedy(), "'")[1]); len(left) > 0 {
+			if left := applyAndCheck(strings.Split(string(blocks[0].Remedy()), "'")[1]); len(left) > 0 {
 				t.Errorf("after the remedy: %v", left)
 			}
 		})

@@ -51,7 +51,7 @@ func TestCheckIPTables(t *testing.T) {
 			if !tc.blocked {
 				return
 			}
-			remedy := strings.Split(blocks[0].Remedy(), `"`)[1]
+			remedy := strings.Split(string(blocks[0].Remedy()), `"`)[1]
 			if out, err := exec.Command("sh", "-c", remedy).CombinedOutput(); err != nil {
 				t.Fatalf("%s: %v: %s", remedy, err, out)
 			}

@@ -4,6 +4,8 @@ import (
 	"io/fs"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // portPattern matches the names that the CNI bridge plugin gives to the ports of pods.
@@ -14,7 +16,7 @@ type Manager struct {
 	// Name is the daemon's, with the file that makes it configure the ports if that is known.
 	Name string
 	// Remedy says how to make the daemon leave the pod network alone.
-	Remedy string
+	Remedy shellword.Remedy
 }
 
 // ManagerOf returns the manager of any of the interfaces with these indexes, or the zero value. It reads

@@ -21,7 +21,7 @@ func TestManagerOf(t *testing.T) {
 		{[]int{4}, "NetworkManager", "/etc/NetworkManager/conf.d/holdfast.conf"},
 		{[]int{3, 5}, "", ""},
 	} {
-		if got := ManagerOf(run, tc.indexes); got.Name != tc.name || !strings.Contains(got.Remedy, tc.file) {
+		if got := ManagerOf(run, tc.indexes); got.Name != tc.name || !strings.Contains(string(got.Remedy), tc.file) {
 			t.Errorf("interfaces %v: got %+v, want %q and a remedy with %q", tc.indexes, got, tc.name, tc.file)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // NetworkPolicy returns the warning for a NetworkPolicy.
@@ -16,14 +18,14 @@ func NetworkPolicy(name string) string {
 
 // Ingress returns why no controller serves an Ingress and the remedy, or "". A controller is known by its
 // IngressClass, and may also serve an Ingress whose class is nil.
-func Ingress(name string, class *string, classes []networkingv1.IngressClass) (cause, remedy string) {
+func Ingress(name string, class *string, classes []networkingv1.IngressClass) (cause string, remedy shellword.Remedy) {
 	if len(classes) == 0 {
 		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists", name),
-			fmt.Sprintf("to install Traefik, copy %s into the manifest directory", traefikExample())
+			shellword.Remedyf("to install Traefik, copy %s into the manifest directory", traefikExample())
 	}
 	if class != nil && !slices.ContainsFunc(classes, func(c networkingv1.IngressClass) bool { return c.Name == *class }) {
 		return fmt.Sprintf("Ingress %q has no controller: IngressClass %q does not exist", name, *class),
-			fmt.Sprintf("set spec.ingressClassName to an installed class, such as %q", classes[0].Name)
+			shellword.Remedyf("set spec.ingressClassName to an installed class, such as %q", classes[0].Name)
 	}
 	return "", ""
 }

@@ -160,7 +160,7 @@ func (g *guard) admit(class writeClass) error {
 
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: reasonFull,
-		Message: problem.Message + ": " + problem.Hint,
+		Message: problem.Message + ": " + string(problem.Hint),
 	}}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Set turns on the gates of the fields that Holdfast's kubelet implements. Unless extended is true, it omits
@@ -41,7 +42,7 @@ var extendedFields = []string{"defaultUser", "mode", "protocol", "user"}
 // A Field is a field that an object sets and the API drops.
 type Field struct {
 	Path   string // such as spec.template.spec.volumes[0].emptyDir.mode
-	Remedy string
+	Remedy shellword.Remedy
 }
 
 // Message says what happens to a [Field].
@@ -107,7 +108,7 @@ func missingFields(written, stored any, path string) []Field {
 	return missing
 }
 
-func remedy(name string) string {
+func remedy(name string) shellword.Remedy {
 	if slices.Contains(extendedFields, name) {
 		return `set "extendedPodFields: true" in the node's configuration; that replaces the pods whose manifests have such a field, and runs such Jobs again`
 	}

@@ -44,7 +44,7 @@ spec:
 		before := deployment.DeepCopy()
 		var got []string
 		for _, w := range Warnings(manifest.Document{Object: &deployment}) {
-			got = append(got, fmt.Sprint(strings.TrimPrefix(w.Field, "spec.template.spec."), ": ", strings.Fields(w.Hint)[0]))
+			got = append(got, fmt.Sprint(strings.TrimPrefix(w.Field, "spec.template.spec."), ": ", strings.Fields(string(w.Hint))[0]))
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("extended %t: warnings (-want +got):\n%s", extended, diff)

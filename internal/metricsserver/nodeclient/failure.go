@@ -12,13 +12,14 @@ import (
 	"syscall"
 	"unicode"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // maxMessageRunes bounds what a kubelet can put into logs, events and terminals.
 const maxMessageRunes = 400
 
-var remedies = map[v1alpha1.Reason]string{
+var remedies = map[v1alpha1.Reason]shellword.Remedy{
 	v1alpha1.NoAddress:          "add a type of the node's status.addresses to --kubelet-preferred-address-types",
 	v1alpha1.NameUnresolved:     "add InternalIP to --kubelet-preferred-address-types, or the name to DNS",
 	v1alpha1.ConnectionRefused:  "check that the kubelet runs and listens on this port (--kubelet-port, --kubelet-use-node-status-port)",
@@ -131,9 +132,9 @@ func statusFailure(code int, path string, errorBody []byte) *v1alpha1.Failure {
 
 // forbiddenRemedy names the RBAC rule that a path requires. It never recommends nodes/proxy: a node chooses
 // its own path and receives the token, so the node would gain that permission.
-func forbiddenRemedy(path string) string {
+func forbiddenRemedy(path string) shellword.Remedy {
 	if first, _, _ := strings.Cut(path[1:], "/"); first == "metrics" || first == "stats" {
-		return fmt.Sprintf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, first)
+		return shellword.Remedyf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, first)
 	}
 	return "put a path below /metrics in the node's annotation metrics.k8s.io/resource-metrics-path; do not grant nodes/proxy, which allows running commands in every pod"
 }

@@ -160,7 +160,7 @@ func TestSummaryOfAHugePod(t *testing.T) {
 		t.Errorf("reason: got %v, want %v", f.Reason, v1alpha1.BodyTooLarge)
 	case !strings.Contains(f.Message, "512 KiB"):
 		t.Errorf("the message %q does not give the limit", f.Message)
-	case strings.Contains(f.Remedy, "--"):
+	case strings.Contains(string(f.Remedy), "--"):
 		t.Errorf("the remedy %q names a flag, but none raises the limit", f.Remedy)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A ScrapeState summarizes a node's scrape status.
@@ -56,16 +58,16 @@ const (
 
 // A Failure is an error with a remedy.
 type Failure struct {
-	Reason  Reason `json:"reason"`
-	Message string `json:"message"`
-	Remedy  string `json:"remedy,omitempty"`
+	Reason  Reason           `json:"reason"`
+	Message string           `json:"message"`
+	Remedy  shellword.Remedy `json:"remedy,omitempty"`
 }
 
 func (f *Failure) Error() string {
 	if f.Remedy == "" {
 		return f.Message
 	}
-	return f.Message + "; " + f.Remedy
+	return f.Message + "; " + string(f.Remedy)
 }
 
 // A Reason is the kind of a Failure. It appears in events and as a metric label.

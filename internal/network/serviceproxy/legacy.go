@@ -33,12 +33,12 @@ func (c Config) isUnpinned(service *v1.Service) bool {
 
 // unpinnedProblem returns the warning for a Service that is exempt from its requested addresses.
 func (c Config) unpinnedProblem(service *v1.Service, object health.Object, host *hostState) health.Problem {
-	hint := "the host lacks that address: remove it from the Service, or add it to an interface"
+	hint := shellword.Remedyf("the host lacks that address: remove it from the Service, or add it to an interface")
 	p := c.Network.parsePin(service)
 	hostHasAll := len(p.unusable) == 0 && len(without(p.addresses, host.addresses)) == 0
 	if hostHasAll {
 		annotate := shellword.Command("holdfast kubectl annotate").Flag("-n", service.Namespace).Arg("service", service.Name, pinnedAnnotation+"=true")
-		hint = "once clients use no other address, run " + annotate.Quoted()
+		hint = shellword.Remedyf("once clients use no other address, run %q", annotate)
 	}
 	return health.Problem{
 		Code: health.LoadBalancerIPIgnored, Severity: health.Warning, Object: object,

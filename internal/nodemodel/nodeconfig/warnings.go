@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/envfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 )
@@ -20,7 +21,7 @@ import (
 // file, or "". A credential that cannot be read is left to the component that uses it.
 func (c Config) Warnings(file string) []health.Problem {
 	var warnings []health.Problem
-	warn := func(field, message, hint string) {
+	warn := func(field, message string, hint shellword.Remedy) {
 		warnings = append(warnings, health.Problem{
 			Code: health.SettingsSuspicious, Severity: health.Warning,
 			File: file, Line: LineOf(file, field), Field: field, Message: message, Hint: hint,

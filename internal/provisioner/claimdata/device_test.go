@@ -187,7 +187,7 @@ func TestPartlyWrittenRawDevice(t *testing.T) {
 			if (len(problems) == 0) != test.usable {
 				t.Fatalf("got the problems %v", problems)
 			}
-			if !test.usable && !strings.Contains(problems[0].Hint, "restore --claim shop/db") {
+			if !test.usable && !strings.Contains(string(problems[0].Hint), "restore --claim shop/db") {
 				t.Errorf("got the hint %q", problems[0].Hint)
 			}
 		})

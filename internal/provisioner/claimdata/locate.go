@@ -197,7 +197,7 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 }
 
 // newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.
-func newDiskRemedy(v *Volume) string {
-	return fmt.Sprintf(`delete the claim and that PersistentVolume, run %q if "holdfast disks" says that the new disk `+
+func newDiskRemedy(v *Volume) shellword.Remedy {
+	return shellword.Remedyf(`delete the claim and that PersistentVolume, run %q if "holdfast disks" says that the new disk `+
 		`has data, and then run %q`, shellword.Command("holdfast disks wipe", v.Path), shellword.Command("holdfast restore").Flag("--claim", v.Claim).Arg("BACKUP"))
 }

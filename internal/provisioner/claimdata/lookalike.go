@@ -29,9 +29,9 @@ func (l lookalike) cause() string {
 	return fmt.Sprintf("%s looks like the rest of an interrupted restore or import, of which this node has no record, so no file was moved", string(l))
 }
 
-func (l lookalike) remedy() string {
-	return "if a restore or an import was interrupted, the volume may have only a part of its files: stop its pods, and repeat that command " +
-		"with --overwrite, which replaces the present files; otherwise rename " + shellword.Prose(string(l)) + ", and restart the pods"
+func (l lookalike) remedy() shellword.Remedy {
+	return shellword.Remedyf("if a restore or an import was interrupted, the volume may have only a part of its files: stop its pods, and repeat that command "+
+		"with --overwrite, which replaces the present files; otherwise rename %s, and restart the pods", string(l))
 }
 
 // setLookalike stores the finding about a claim or a host directory, or removes it if found is empty.

@@ -135,7 +135,7 @@ func TestStageWithoutRecordIsReported(t *testing.T) {
 			for range 2 {
 				testkit.Must(t, start())
 				problems := gate.Problems(allUsed)
-				if len(problems) != 1 || problems[0].Severity != health.Warning || !strings.Contains(problems[0].Hint, "--overwrite") {
+				if len(problems) != 1 || problems[0].Severity != health.Warning || !strings.Contains(string(problems[0].Hint), "--overwrite") {
 					t.Fatalf("got the problems %v, want one warning", problems)
 				}
 			}

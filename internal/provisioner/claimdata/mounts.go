@@ -59,14 +59,14 @@ func (e *MissingDiskError) cause() string {
 	return fmt.Sprintf("the disk of %s is not mounted at %s", e.Path, e.Point)
 }
 
-func (e *MissingDiskError) remedy() string {
+func (e *MissingDiskError) remedy() shellword.Remedy {
 	if e.Automount {
 		return "attach the disk; if it is gone for good, remove its automount from /etc/fstab, and stop the automount unit"
 	}
 	if e.Volume != "" {
-		return fmt.Sprintf(`mount the disk, or accept the directory as it is with %q`, takeoverCommand(e.Volume))
+		return shellword.Remedyf(`mount the disk, or accept the directory as it is with %q`, takeoverCommand(e.Volume))
 	}
-	return fmt.Sprintf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim CLAIM BACKUP" (--application for a hostPath volume); `+
+	return shellword.Remedyf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim CLAIM BACKUP" (--application for a hostPath volume); `+
 		`or accept the directory as it is with %q`, takeoverCommand(e.Path))
 }
 
@@ -74,7 +74,7 @@ func takeoverCommand(path string) shellword.Line {
 	return shellword.Command("holdfast disks takeover", path)
 }
 
-func (e *MissingDiskError) Error() string { return e.cause() + ": " + e.remedy() }
+func (e *MissingDiskError) Error() string { return e.cause() + ": " + string(e.remedy()) }
 
 // Is matches errLost if a new disk is there to be filled.
 func (e *MissingDiskError) Is(target error) bool { return e.Replaced && target == errLost }

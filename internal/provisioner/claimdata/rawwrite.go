@@ -39,8 +39,8 @@ func (w rawWrite) cause() string {
 	return fmt.Sprintf("%s is partly written, because a restore or an import has not finished", w.Path)
 }
 
-func (g *Gate) rawWriteRemedy(w rawWrite) string {
-	return fmt.Sprintf("run %q, or repeat the import with --overwrite; or, without a backup, accept the device as it is with %q",
+func (g *Gate) rawWriteRemedy(w rawWrite) shellword.Remedy {
+	return shellword.Remedyf("run %q, or repeat the import with --overwrite; or, without a backup, accept the device as it is with %q",
 		g.overwriteCommand(w.Claim), g.cfg.Command.Arg("disks", "takeover", w.Path))
 }
 

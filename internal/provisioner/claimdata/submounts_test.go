@@ -77,7 +77,7 @@ func TestMissingSubmount(t *testing.T) {
 				t.Errorf("is an error: got %v, want %v", got[0].IsError(), test.waits)
 			case !strings.Contains(got[0].Message, dir+"/films"):
 				t.Errorf("the message %q does not name the mount", got[0].Message)
-			case !strings.Contains(got[0].Hint, "takeover "+dir+`"`):
+			case !strings.Contains(string(got[0].Hint), "takeover "+dir+`"`):
 				t.Errorf("the hint %q does not have the command", got[0].Hint)
 			}
 			if records, err := gate.Mounts(); err != nil || len(records) > 0 {

@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
@@ -40,10 +41,10 @@ var ErrHeld = errors.New("the pool is held")
 type HeldError struct {
 	Cause string
 	// Remedy is the way out other than taking the pool over.
-	Remedy string
+	Remedy shellword.Remedy
 }
 
-func (e *HeldError) Error() string { return e.Cause + ": " + e.Remedy }
+func (e *HeldError) Error() string { return e.Cause + ": " + string(e.Remedy) }
 
 // Is matches ErrHeld.
 func (*HeldError) Is(target error) bool { return target == ErrHeld }
@@ -123,7 +124,7 @@ func (n Node) Check(p Pool) error {
 	if err != nil {
 		return err
 	}
-	held := func(remedy, format string, args ...any) error {
+	held := func(remedy shellword.Remedy, format string, args ...any) error {
 		return &HeldError{Cause: string(p) + " " + fmt.Sprintf(format, args...), Remedy: remedy}
 	}
 	m := o.marker

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -95,10 +96,10 @@ type Status struct {
 	// Warning is a problem that needs attention although the volume works.
 	Warning string `json:"warning,omitempty"`
 	// Code is set for a problem that State does not imply. Hint is the remedy, unless Reason has it.
-	Code     health.Code `json:"code,omitempty"`
-	Hint     string      `json:"hint,omitempty"`
-	Progress string      `json:"progress,omitempty"`
-	LastWipe *Proof      `json:"lastWipe,omitempty"`
+	Code     health.Code      `json:"code,omitempty"`
+	Hint     shellword.Remedy `json:"hint,omitempty"`
+	Progress string           `json:"progress,omitempty"`
+	LastWipe *Proof           `json:"lastWipe,omitempty"`
 }
 
 // LimitDisk is the Limit of a volume that is a whole device or filesystem.
@@ -108,7 +109,7 @@ const LimitDisk = "disk"
 func (s Status) Explain() string {
 	text := cmp.Or(s.Progress, s.Warning, s.Reason)
 	if s.Hint != "" {
-		text += "; " + s.Hint
+		text += "; " + string(s.Hint)
 	}
 	return text
 }

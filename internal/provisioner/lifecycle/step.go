@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // An Action is the operation that a [Step] requests from the reconciler.
@@ -39,7 +40,7 @@ type Step struct {
 	Message string
 	// Code and Hint are as in [Status].
 	Code health.Code
-	Hint string
+	Hint shellword.Remedy
 	// Capacity, if set, is the new, larger capacity of the PV.
 	Capacity *resource.Quantity
 	// Policy, if set, is the new reclaim policy of the PV.

@@ -98,11 +98,11 @@ func (n Node) Entitles(claim *v1.PersistentVolumeClaim, t Tenant) bool {
 }
 
 // RecoveryHint says how a claim gets the data of t.
-func (n Node) RecoveryHint(t Tenant) string {
+func (n Node) RecoveryHint(t Tenant) shellword.Remedy {
 	if n.Standalone && t.Owns() {
-		return fmt.Sprintf("to get the data back, create the claim %s again", t.Claim)
+		return shellword.Remedyf("to get the data back, create the claim %s again", t.Claim)
 	}
-	return fmt.Sprintf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s", t.Claim, AnnRecover, t.Volume)
+	return shellword.Remedyf("to get the data of claim %s back, create a claim in its namespace with the annotation %s=%s", t.Claim, AnnRecover, t.Volume)
 }
 
 // replaceClaim says what to do about a bound claim, which cannot change its volume.
@@ -110,35 +110,35 @@ const replaceClaim = "if the claim exists with another volume, first delete it a
 
 // HeldHint is the remedy for the data of t, which is at path and has no PV. Another claim of the same name may have
 // been bound since.
-func (n Node) HeldHint(t Tenant, path string) string {
+func (n Node) HeldHint(t Tenant, path string) shellword.Remedy {
 	if n.Standalone && t.Owns() {
-		return fmt.Sprintf("to get the data back, create the claim %s again, and run a pod that uses it (%s); or create another claim in its namespace with the annotation %s=%s; or, %s",
+		return shellword.Remedyf("to get the data back, create the claim %s again, and run a pod that uses it (%s); or create another claim in its namespace with the annotation %s=%s; or, %s",
 			t.Claim, replaceClaim, AnnRecover, t.Volume, n.wipeHint(path))
 	}
-	return fmt.Sprintf("to get the data of claim %s back, %s; or, %s", t.Claim, annotatedClaim(t), n.wipeHint(path))
+	return shellword.Remedyf("to get the data of claim %s back, %s; or, %s", t.Claim, annotatedClaim(t), n.wipeHint(path))
 }
 
 // wipeHint says how to erase the volume at path. On a standalone node it has no command, because a command in a
 // remedy of "holdfast status" must be safe to run without a decision.
-func (n Node) wipeHint(path string) string {
+func (n Node) wipeHint(path string) shellword.Remedy {
 	if n.Standalone {
 		return "if you no longer need the data, wipe the volume"
 	}
-	return fmt.Sprintf("to erase the data, run %q", n.VolumeCommand("wipe", path))
+	return shellword.Remedyf("to erase the data, run %q", n.VolumeCommand("wipe", path))
 }
 
 // RetainedHint says how a claim gets the data of t, which pv retains after its release.
-func (n Node) RetainedHint(pv *v1.PersistentVolume, t Tenant) string {
-	return fmt.Sprintf("to get the data back, %s, and then %s", n.DeleteRetainedHint(pv), annotatedClaim(t))
+func (n Node) RetainedHint(pv *v1.PersistentVolume, t Tenant) shellword.Remedy {
+	return shellword.Remedyf("to get the data back, %s, and then %s", n.DeleteRetainedHint(pv), annotatedClaim(t))
 }
 
 // DeleteRetainedHint says how to free the data of a released PV whose reclaim policy is Retain.
-func (n Node) DeleteRetainedHint(pv *v1.PersistentVolume) string {
+func (n Node) DeleteRetainedHint(pv *v1.PersistentVolume) shellword.Remedy {
 	kubectl := shellword.Command("kubectl")
 	if n.Standalone {
 		kubectl = shellword.Command("holdfast kubectl")
 	}
-	return fmt.Sprintf("run %q, which erases nothing", kubectl.Arg("delete", "pv", pv.Name))
+	return shellword.Remedyf("run %q, which erases nothing", kubectl.Arg("delete", "pv", pv.Name))
 }
 
 func annotatedClaim(t Tenant) string {
@@ -164,29 +164,32 @@ func (r Record) Recoverable() bool { return r.Phase == PhaseUsed && r.Claim != "
 func inherit(f Facts) Step {
 	claim := f.Claim
 	capacity := localpv.Capacity(f.Entry.Size)
-	var requirement string
+	var requirement shellword.Remedy
 	switch {
 	case f.StorageClass == nil, helpers.GetPersistentVolumeClaimClass(claim) != f.ClassName:
-		requirement = fmt.Sprintf("the storageClassName %q, which must exist", f.ClassName)
+		requirement = shellword.Remedyf("the storageClassName %q, which must exist", f.ClassName)
 	case claim.Spec.Resources.Requests.Storage().Cmp(*capacity) > 0:
-		requirement = fmt.Sprintf("a size of at most %s", capacity)
+		requirement = shellword.Remedyf("a size of at most %s", capacity)
 	case ptr.Deref(claim.Spec.VolumeMode, v1.PersistentVolumeFilesystem) != f.Class.VolumeMode:
-		requirement = fmt.Sprintf("the volumeMode %s", f.Class.VolumeMode)
+		requirement = shellword.Remedyf("the volumeMode %s", f.Class.VolumeMode)
 	default:
 		return Step{Action: Create, Record: f.record(), State: StateBound, Heir: claim}
 	}
 
 	step := poll(rest(StateHeld, ReasonNotOffered, "contains the data that claim %s/%s waits for, but the claim does not fit", claim.Namespace, claim.Name))
 	step.Code = health.VolumeHeld
-	step.Hint = fmt.Sprintf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", requirement, AnnRecover, RecoverNone)
+	step.Hint = shellword.Remedyf("create the claim again with %s, or annotate it with %s=%s to get an empty volume", requirement, AnnRecover, RecoverNone)
 	return step
 }
 
 // A StaleError says why a PV contradicts the record of its volume. Such a PV permits no mount,
 // offer or wipe.
-type StaleError struct{ Cause, Hint string }
+type StaleError struct {
+	Cause string
+	Hint  shellword.Remedy
+}
 
-func (e *StaleError) Error() string { return e.Cause + "; " + e.Hint }
+func (e *StaleError) Error() string { return e.Cause + "; " + string(e.Hint) }
 
 // Stale returns nil if pv agrees with the record r. r is the PV's own record or, if the PV has
 // none, the record of the volume that it names, or zero.
@@ -224,15 +227,15 @@ func (n Node) CheckOrigin(pv *v1.PersistentVolume) *StaleError {
 	}
 	return &StaleError{
 		Cause: "was copied from another node, which may still use its volume",
-		Hint: fmt.Sprintf("%s; or, if that node is gone, keep the volume with %q",
+		Hint: shellword.Remedyf("%s; or, if that node is gone, keep the volume with %q",
 			n.UnbindHint(pv), shellword.Command("holdfast kubectl annotate --overwrite pv", pv.Name, localpv.AnnNodeID+"="+n.ID)),
 	}
 }
 
 // UnbindHint says how to get rid of a PV that has no data of its own, and of its claim.
-func (n Node) UnbindHint(pv *v1.PersistentVolume) string {
+func (n Node) UnbindHint(pv *v1.PersistentVolume) shellword.Remedy {
 	if n.Standalone {
-		return fmt.Sprintf("run %q to delete the PersistentVolume and replace its claim, which erases nothing", shellword.Command("holdfast disks unbind", pv.Name))
+		return shellword.Remedyf("run %q to delete the PersistentVolume and replace its claim, which erases nothing", shellword.Command("holdfast disks unbind", pv.Name))
 	}
 	return "delete the claim, if it exists, and then the PersistentVolume, which erases nothing"
 }

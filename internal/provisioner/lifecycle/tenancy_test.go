@@ -18,7 +18,7 @@ func TestHeldVolumeNamesWipeCommand(t *testing.T) {
 		"a claim's disk":             {cluster, used, command},
 		"a claim's disk, standalone": {Node{Standalone: true}, used, "if you no longer need the data, wipe the volume"},
 	} {
-		if got := held(Facts{Path: "/mnt/a b", Node: test.node, Record: test.record}, "").Hint; !strings.HasSuffix(got, test.want) {
+		if got := held(Facts{Path: "/mnt/a b", Node: test.node, Record: test.record}, "").Hint; !strings.HasSuffix(string(got), test.want) {
 			t.Errorf("%s: got the hint %q, want it to end in %q", name, got, test.want)
 		}
 	}

@@ -93,7 +93,7 @@ func (v *volume) status(s step, err error, node lifecycle.Node) lifecycle.Status
 		status.Code = health.VolumeVanished
 		status.Hint = v.vanishedHint(node)
 	case node.Standalone && status.Claim != "" && v.isDamaged(s, err):
-		status.Hint = fmt.Sprintf("run %q, which moves the damaged volume to the trash; or, to start with an empty volume, delete the claim and create it again",
+		status.Hint = shellword.Remedyf("run %q, which moves the damaged volume to the trash; or, to start with an empty volume, delete the claim and create it again",
 			shellword.Command("holdfast restore").Flag("--claim", status.Claim).Flag("--overwrite").Arg("BACKUP"))
 	case status.State == lifecycle.StateTrash:
 		status.Owner = v.dir.Claim
@@ -121,11 +121,11 @@ func (v *volume) isDamaged(s step, err error) bool {
 
 // vanishedHint is the remedy for a PersistentVolume whose directory is not in its pool. The action
 // that gives the claim its newest data comes first.
-func (v *volume) vanishedHint(node lifecycle.Node) string {
+func (v *volume) vanishedHint(node lifecycle.Node) shellword.Remedy {
 	unbind := node.UnbindHint(v.pv)
-	undelete := "run " + node.VolumeCommand("undelete", v.name).Quoted()
+	undelete := shellword.Remedyf("run %q", node.VolumeCommand("undelete", v.name))
 	if v.successor != "" {
-		unbind += ": the claim then gets its newer data, volume " + v.successor
+		unbind += shellword.Remedyf(": the claim then gets its newer data, volume %s", v.successor)
 	}
 	switch {
 	case !v.pool.hasDeleted(v.name) && v.successor == "" && node.Standalone:
@@ -196,7 +196,7 @@ func (p *pool) status(left int64, node lifecycle.Node) lifecycle.Status {
 			State:  lifecycle.StateFailed,
 			Reason: held.Cause,
 			Code:   health.PoolHeld,
-			Hint:   fmt.Sprintf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, node.VolumeCommand("takeover")),
+			Hint:   shellword.Remedyf("%s; or, if no other node uses the directory and its present content is what you want, pass it to %q", held.Remedy, node.VolumeCommand("takeover")),
 		}
 	}
 	if p.err != nil {

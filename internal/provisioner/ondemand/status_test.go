@@ -25,7 +25,7 @@ func TestDamagedVolumeNamesRestore(t *testing.T) {
 	} {
 		v := &volume{pool: &pool{}, claim: assignedClaim("db", "1Mi"), dir: &dirpool.Volume{Record: dirpool.Record{Claim: "default/db"}}}
 		hint := v.status(test.step, test.err, lifecycle.Node{Standalone: true}).Hint
-		if strings.Contains(hint, "restore --claim") != test.want {
+		if strings.Contains(string(hint), "restore --claim") != test.want {
 			t.Errorf("%s: got the hint %q", name, hint)
 		}
 	}
@@ -33,7 +33,7 @@ func TestDamagedVolumeNamesRestore(t *testing.T) {
 
 func TestVanishedVolumeNamesRestore(t *testing.T) {
 	v := &volume{name: "pvc-1", pool: &pool{}, pv: &corev1.PersistentVolume{}}
-	if hint := v.vanishedHint(lifecycle.Node{Standalone: true}); !strings.Contains(hint, `"holdfast restore --claim CLAIM BACKUP"`) {
+	if hint := v.vanishedHint(lifecycle.Node{Standalone: true}); !strings.Contains(string(hint), `"holdfast restore --claim CLAIM BACKUP"`) {
 		t.Errorf("the hint is: %s", hint)
 	}
 }

@@ -59,7 +59,7 @@ func TestPendingPVNeedsNoDeletion(t *testing.T) {
 	pv := inUse().pv
 	pv.UID, pv.Spec.ClaimRef.UID, pv.Status.Phase = "copy", "1", corev1.VolumePending
 	got := CheckPV(lifecycle.Node{}, pv, nil, pv.Name, dirpool.Record{Claim: "default/data", ClaimUID: "1", PVUID: "pv"})
-	if got == nil || strings.Contains(got.Hint, "delete") {
+	if got == nil || strings.Contains(string(got.Hint), "delete") {
 		t.Errorf("got %v, want advice to wait", got)
 	}
 }
@@ -149,7 +149,7 @@ func TestHeldDataWhoseNameIsTaken(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("got %+v, want a held volume", entries)
 		}
-		wantText(t, entries[i].Hint, "default/data again", "first delete it", "erases that volume", lifecycle.AnnRecover+"=pvc-old")
+		wantText(t, string(entries[i].Hint), "default/data again", "first delete it", "erases that volume", lifecycle.AnnRecover+"=pvc-old")
 
 		n.release(t, "data")
 		claim := assignedClaim("data", "1Mi")
@@ -350,7 +350,7 @@ func TestRemedyPrefersNewerData(t *testing.T) {
 				if i < 0 {
 					t.Fatalf("got %+v, want a vanished volume", entries)
 				}
-				first, second, _ := strings.Cut(entries[i].Hint, "; ")
+				first, second, _ := strings.Cut(string(entries[i].Hint), "; ")
 				wantText(t, first, `"holdfast disks `+tc.first+`"`)
 				wantText(t, second, `"holdfast disks `+tc.second+`"`)
 			})

@@ -213,7 +213,7 @@ func (p *Provisioner) undelete(ctx context.Context, u lifecycle.Undeletion) (out
 	// With Kept set, CheckPV rejects an earlier PersistentVolume of this directory as stale, should the
 	// restore of an older store bring it back.
 	r.Kept = true
-	outcome = old.name + " is out of the trash; " + p.tenancy.RecoveryHint(lifecycle.Tenant{Claim: u.Claim, Volume: old.name})
+	outcome = old.name + " is out of the trash; " + string(p.tenancy.RecoveryHint(lifecycle.Tenant{Claim: u.Claim, Volume: old.name}))
 	return outcome, old.pool.Pool().Undelete(old.dirName, old.dirName, r)
 }
 

@@ -9,6 +9,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -62,6 +63,6 @@ func (p *Provisioner) checkServed(name string) error {
 	}
 }
 
-func aliasRemedy(class string) string {
-	return fmt.Sprintf("add %q to disks.directoryClassMap.local-path.aliases in the node's configuration and restart the node", class)
+func aliasRemedy(class string) shellword.Remedy {
+	return shellword.Remedyf("add %q to disks.directoryClassMap.local-path.aliases in the node's configuration and restart the node", class)
 }

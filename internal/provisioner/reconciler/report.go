@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -54,7 +55,7 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 }
 
 // vanishedHint returns the remedy for a PV whose disk has vanished.
-func vanishedHint(pv *v1.PersistentVolume) string {
+func vanishedHint(pv *v1.PersistentVolume) shellword.Remedy {
 	switch {
 	case localpv.Reclaimable(pv):
 		return "its claim is gone, so delete its PersistentVolume; the disk is still wiped if it returns"

@@ -23,6 +23,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // The standard paths are those of upstream's kubelet.
@@ -117,9 +118,9 @@ func (p *Paths) Problems(pods func() []*v1.Pod) []health.Problem {
 		if err == nil {
 			continue
 		}
-		hint := "in the pod, use " + a.substitute() + " instead"
+		hint := shellword.Remedyf("in the pod, use %s instead", a.substitute())
 		if inUse, ok := errors.AsType[*inUseError](err); ok {
-			hint += "; or, if that other kubelet is gone for good, move " + inUse.path + " away and create the pod again"
+			hint += shellword.Remedyf("; or, if that other kubelet is gone for good, move %s away and create the pod again", inUse.path)
 		}
 		for _, pod := range pods() {
 			i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool {

@@ -27,6 +27,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
@@ -85,7 +86,10 @@ type Config struct {
 }
 
 // Unused explains why archives are not imported, and what to do instead.
-type Unused struct{ Message, Hint string }
+type Unused struct {
+	Message string
+	Hint    shellword.Remedy
+}
 
 // A State is the import status of an archive.
 type State string

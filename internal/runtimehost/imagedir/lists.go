@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -147,7 +148,7 @@ func (l *Lists) reconcile(ctx context.Context) (complete bool) {
 	return complete
 }
 
-func listProblem(path string, line int, err error, hint string) health.Problem {
+func listProblem(path string, line int, err error, hint shellword.Remedy) health.Problem {
 	file := filepath.Join(filepath.Base(filepath.Dir(path)), filepath.Base(path))
 	return health.Problem{Code: health.ImageListFailed, Severity: health.Warning, File: file, Line: line, Message: err.Error(), Hint: hint}
 }

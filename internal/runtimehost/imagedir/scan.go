@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // extensions lists the archive types that are imported.
@@ -81,7 +83,7 @@ func (d *Dir) observe(name string, info fs.FileInfo, err error, now time.Time) f
 	case hasExtension(name, unsupportedExtensions):
 		d.setProblem(name, errors.New("unsupported compression format"), "decompress it, or compress it with gzip or zstd")
 	case d.cfg.Runtime == nil:
-		d.setProblem(name, errors.New(d.cfg.Unused.Message), d.cfg.Unused.Hint+" "+filepath.Join(d.cfg.Dir, name))
+		d.setProblem(name, errors.New(d.cfg.Unused.Message), shellword.Remedyf("%s %s", d.cfg.Unused.Hint, filepath.Join(d.cfg.Dir, name)))
 	default:
 		s := fileState{stamp: stamp{info.Size(), info.ModTime()}, since: now}
 		if old, ok := d.files[name]; ok && !old.unusable && old.same(s.stamp) {

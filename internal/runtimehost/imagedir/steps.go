@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
@@ -209,7 +210,7 @@ func (d *Dir) check(ctx context.Context, file string) {
 }
 
 // setProblem records the problem of a file, or clears it if err is nil.
-func (d *Dir) setProblem(file string, err error, hint string) {
+func (d *Dir) setProblem(file string, err error, hint shellword.Remedy) {
 	old, had := d.problems[file]
 	if err == nil {
 		if had {
@@ -229,7 +230,7 @@ func (d *Dir) setProblem(file string, err error, hint string) {
 }
 
 // hint returns the remedy for an error.
-func hint(err error) string {
+func hint(err error) shellword.Remedy {
 	var conflict *conflictError
 	switch {
 	case err == nil:

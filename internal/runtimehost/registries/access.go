@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Docker Hub's name in images, and its server.
@@ -263,7 +264,7 @@ func (a Access) Problems() []health.Problem {
 				Object:   health.Object{Kind: "Mirror", Name: e.host()},
 				Field:    "images.forwardCredentials",
 				Message:  fmt.Sprintf("the credentials for %s are sent both to that registry and to its mirror %s", nodeLogins[i].hosts, e.host()),
-				Hint:     "if they are the mirror's, file them under " + e.host() + "; otherwise set images.forwardCredentials to false, or to true if that is intended",
+				Hint:     shellword.Remedyf("if they are the mirror's, file them under %s; otherwise set images.forwardCredentials to false, or to true if that is intended", e.host()),
 			})
 		}
 	}

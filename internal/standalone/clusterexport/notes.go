@@ -10,13 +10,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Note says what has no equivalent in a cluster, or behaves differently there.
 type Note struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-	Hint    string `json:"hint"`
+	Code    string           `json:"code"`
+	Message string           `json:"message"`
+	Hint    shellword.Remedy `json:"hint"`
 	// Subjects are the objects, images or settings that it applies to.
 	Subjects []string `json:"subjects"`
 }

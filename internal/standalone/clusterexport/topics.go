@@ -3,7 +3,10 @@ package clusterexport
 import "github.com/holdfast-dev/holdfast/internal/lib/shellword"
 
 // A topic is the fixed part of a [Note]. Its code is a public interface.
-type topic struct{ code, message, hint string }
+type topic struct {
+	code, message string
+	hint          shellword.Remedy
+}
 
 // Storage.
 var (
@@ -145,7 +148,7 @@ var (
 	}
 	topicImage = topic{
 		"LocalImage", "These images came from no registry, so the cluster cannot pull them. They are saved in " + ImageArchive + ".",
-		"Push them to a registry, or run " + shellword.Command("ctr --namespace k8s.io images import", ImageArchive).Quoted() + " on every node.",
+		shellword.Remedyf("Push them to a registry, or run %q on every node.", shellword.Command("ctr --namespace k8s.io images import", ImageArchive)),
 	}
 	topicNodeLabel = topic{
 		"NodeLabel", "The Node is not exported, and pods may select these labels of it.",

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -319,7 +320,7 @@ func (m *Manager) report() {
 			Code:     health.EncryptionKeyUnavailable,
 			Severity: health.Error,
 			Message:  "Secrets are unavailable: " + firstLine(m.syncErr),
-			Hint:     "append that key's line from your copy of the key file to " + file + "; no restart is needed",
+			Hint:     shellword.Remedyf("append that key's line from your copy of the key file to %s; no restart is needed", file),
 		})
 	case m.syncErr != nil:
 		problems = append(problems, health.Problem{
@@ -347,14 +348,14 @@ func (m *Manager) report() {
 }
 
 // keyHint returns the remedy for keyErr.
-func (m *Manager) keyHint() string {
+func (m *Manager) keyHint() shellword.Remedy {
 	const correctPath = `; or correct security.encryptionKeyFile and run "holdfast restart"`
 	file := m.transformer.settings.KeyFile
 	switch {
 	case m.stored.KeyFile != "":
-		return "mount the key's medium, or restore " + file + " from your copy; no restart is needed"
+		return shellword.Remedyf("mount the key's medium, or restore %s from your copy; no restart is needed", file)
 	case errors.Is(m.keyErr, fs.ErrNotExist):
-		return "no key was created yet: create or mount the directory " + filepath.Dir(file) + ", and the node creates the key by itself" + correctPath
+		return shellword.Remedyf("no key was created yet: create or mount the directory %s, and the node creates the key by itself", filepath.Dir(file)) + correctPath
 	default:
 		return "encryption has not begun: fix the cause, and the node retries by itself" + correctPath
 	}

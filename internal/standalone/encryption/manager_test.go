@@ -268,7 +268,7 @@ func TestFirstKeyFileHasNoDirectory(t *testing.T) {
 				Report: func(current []health.Problem) { problems = current },
 			})
 			testkit.Must(t, err)
-			if len(problems) != 1 || !strings.Contains(problems[0].Hint, "directory "+dir) || strings.Contains(problems[0].Hint, "restore") {
+			if len(problems) != 1 || !strings.Contains(string(problems[0].Hint), "directory "+dir) || strings.Contains(string(problems[0].Hint), "restore") {
 				t.Errorf("got %+v, want a remedy that names the directory and no copy of the key", problems)
 			}
 			testkit.Must(t, remedy(n, dir))

@@ -72,7 +72,7 @@ func TestCheckFindsWhatHasNoEffect(t *testing.T) {
 			}
 			var got []string
 			for _, p := range result.Problems {
-				got = append(got, p.String()+"; "+p.Hint)
+				got = append(got, p.String()+"; "+string(p.Hint))
 			}
 			samePrefix := cmp.Comparer(func(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) })
 			if diff := cmp.Diff(got, test.want, samePrefix); diff != "" {

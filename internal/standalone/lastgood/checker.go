@@ -108,7 +108,7 @@ func (c *Checker) pendingProblems(next nodeconfig.Config) []health.Problem {
 		Severity: health.Warning,
 		File:     next.Invocation.ConfigFile(),
 		Message:  "an edit of the settings awaits a restart; the node still runs with " + strings.Join(changes, "; "),
-		Hint:     "run " + in.RestartCommand().Quoted() + "; " + effect,
+		Hint:     shellword.Remedyf("run %q; %s", in.RestartCommand(), effect),
 	}}
 }
 
@@ -117,7 +117,7 @@ func (c *Checker) ignoredFileProblems(next nodeconfig.Config) []health.Problem {
 	if !c.flags.IgnoresDefaultFile(next) {
 		return nil
 	}
-	remedy := "run " + shellword.Command("holdfast restart").Flag("--config", upflags.DefaultConfigFile).Quoted() + " with the node's other flags"
+	remedy := shellword.Remedyf("run %q with the node's other flags", shellword.Command("holdfast restart").Flag("--config", upflags.DefaultConfigFile))
 	if next.Invocation.Unit != "" {
 		remedy = "remove --config from " + environmentFile + ` and run "holdfast restart"`
 	}

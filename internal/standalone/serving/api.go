@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
@@ -75,7 +76,7 @@ func (a *API) Announce(port int) {
 		a.log.Warn("API is reachable from other hosts", "address", hostPort)
 	}
 	for _, p := range a.Problems() {
-		a.cfg.Progress(p.Field + ": " + p.Message + " (" + p.Hint + ")")
+		a.cfg.Progress(p.Field + ": " + p.Message + " (" + string(p.Hint) + ")")
 		a.log.Warn("API is not reachable at a bind address", "address", p.Field, "detail", p.Message)
 	}
 }
@@ -96,7 +97,7 @@ func (a *API) Problems() []health.Problem {
 				Severity: health.Error,
 				Field:    "bindAddress " + address.String(),
 				Message:  "no interface of this host has this address; the API becomes reachable there once it is assigned",
-				Hint:     "the host has " + strings.Join(assigned, ", "),
+				Hint:     shellword.Remedyf("the host has %s", strings.Join(assigned, ", ")),
 			})
 		}
 	}

@@ -108,7 +108,7 @@ func TestReadNamesTheCause(t *testing.T) {
 	}
 	got := map[string]string{}
 	for _, f := range set.Problems {
-		got[f.File] = f.Message + "; " + f.Hint
+		got[f.File] = f.Message + "; " + string(f.Hint)
 	}
 	want := map[string]string{
 		"away.yaml": "dangling symlink; restore the target or remove the symlink; keeping the last valid version",

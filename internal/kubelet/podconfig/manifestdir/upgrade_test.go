@@ -74,7 +74,7 @@ func TestUpgradeAppliesNoRejectedEdit(t *testing.T) {
 				if !slices.Equal(images, []string{image}) {
 					t.Fatalf("after %s: got the images %q, want %q", after, images, image)
 				}
-				warned := slices.ContainsFunc(set.Problems, func(p manifest.Problem) bool { return strings.Contains(p.Hint, "edit the file again") })
+				warned := slices.ContainsFunc(set.Problems, func(p manifest.Problem) bool { return strings.Contains(string(p.Hint), "edit the file again") })
 				if want := image == "old"; warned != want {
 					t.Fatalf("after %s: got the problems %v, want a warning: %t", after, set.Problems, want)
 				}

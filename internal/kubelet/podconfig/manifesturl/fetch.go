@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -58,15 +59,16 @@ type response struct {
 // A failure is the reason why a request yielded no usable response. The same cause always has the
 // same message, so that it is reported once.
 type failure struct {
-	message, hint string
-	wait          time.Duration // the server's Retry-After, or 0
+	message string
+	hint    shellword.Remedy
+	wait    time.Duration // the server's Retry-After, or 0
 }
 
 func (f *failure) Error() string { return f.message }
 
 // failed returns a failure. The message may include text from the server and is truncated, because
 // logs and reports repeat it.
-func failed(hint, format string, args ...any) *failure {
+func failed(hint shellword.Remedy, format string, args ...any) *failure {
 	message := fmt.Sprintf(format, args...)
 	if len(message) > maxMessage {
 		message = strings.ToValidUTF8(message[:maxMessage], "") + "..."
@@ -102,7 +104,7 @@ func (c *client) get(ctx context.Context, cached validators) (response, error) {
 		return response{}, &failure{message: "the signature " + sigTarget.address + ": " + f.message, hint: f.hint, wait: f.wait}
 	}
 	if err := keys.verify(r.body, sig.body); err != nil {
-		return response{}, failed("sign the document and serve the signature at "+sigTarget.address, "%v", err)
+		return response{}, failed(shellword.Remedyf("sign the document and serve the signature at %s", sigTarget.address), "%v", err)
 	}
 	r.signature = sig.body
 	return r, nil
@@ -305,7 +307,7 @@ func tooLarge(limit int64) *failure {
 
 // statusFailure returns the failure for an unsuccessful status code.
 func statusFailure(resp *http.Response) *failure {
-	hint := ""
+	var hint shellword.Remedy
 	switch resp.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden:
 		hint = "check headers, bearerTokenFile and certFile in the manifestURL section"
@@ -360,7 +362,7 @@ func describe(ctx context.Context, err error) string {
 }
 
 // hintOf returns the remedy for a network error.
-func hintOf(err error) string {
+func hintOf(err error) shellword.Remedy {
 	_, unknownCA := errors.AsType[x509.UnknownAuthorityError](err)
 	_, wrongHost := errors.AsType[x509.HostnameError](err)
 	switch {

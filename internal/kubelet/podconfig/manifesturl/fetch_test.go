@@ -75,7 +75,7 @@ func TestTLS(t *testing.T) {
 	testkit.Must(t, err)
 	testkit.Must(t, atomicfile.Write(ca, stranger, 0o600)) // files are read at each request
 	set := f.want("a=1* b=1* !Unreadable")
-	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
+	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(string(got.Hint), "manifestURL.caFile") {
 		t.Errorf("problem: %v", got)
 	}
 	testkit.Must(t, atomicfile.Write(ca, good, 0o600))

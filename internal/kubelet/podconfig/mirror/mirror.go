@@ -34,6 +34,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // errNoNode is returned while the node is not registered.
@@ -250,16 +251,16 @@ func (m *Manager) setProblem(a *action, err error) {
 }
 
 // remedy returns the remedy for a failed action, or "" if the error has its own or needs none.
-func remedy(a *action, err error) string {
+func remedy(a *action, err error) shellword.Remedy {
 	switch {
 	case a.create == nil, errors.Is(err, errNoNode):
 		return ""
 	case apierrors.IsNotFound(err):
-		return fmt.Sprintf("create the Namespace %s, or change the pod's metadata.namespace", a.create.Namespace)
+		return shellword.Remedyf("create the Namespace %s, or change the pod's metadata.namespace", a.create.Namespace)
 	case !apierrors.IsForbidden(err) && !apierrors.IsInvalid(err):
 		return ""
 	case strings.Contains(err.Error(), "no PriorityClass"):
-		return fmt.Sprintf("create the PriorityClass %s, or remove the pod's spec.priorityClassName", a.create.Spec.PriorityClassName)
+		return shellword.Remedyf("create the PriorityClass %s, or remove the pod's spec.priorityClassName", a.create.Spec.PriorityClassName)
 	default:
 		return "change the pod's manifest so that the API accepts it, or create the object that the message names; the pod runs meanwhile"
 	}

@@ -397,7 +397,7 @@ func TestRejectionHasRemedy(t *testing.T) {
 			pod.Spec.PriorityClassName = "mine"
 			w.Set([]*v1.Pod{pod}, nil, nil, true)
 			synctest.Wait()
-			if got := w.Problems(); len(got) != 1 || !strings.HasPrefix(got[0].Hint, want) {
+			if got := w.Problems(); len(got) != 1 || !strings.HasPrefix(string(got[0].Hint), want) {
 				t.Errorf("%v: got %v, want the remedy %q", err, got, want)
 			}
 		})

@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Node is the state of the node that a start depends on. All functions are required, but only [Problems] calls
@@ -57,7 +58,8 @@ type Node struct {
 
 // An Obstacle is one cause for which a pod would not start.
 type Obstacle struct {
-	Cause, Remedy string
+	Cause  string
+	Remedy shellword.Remedy
 	// HostPathVolume names the volume, if its hostPath is the cause.
 	HostPathVolume string
 }

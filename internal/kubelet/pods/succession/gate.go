@@ -35,6 +35,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -73,7 +74,8 @@ type Candidate struct {
 
 // A Wait says why a pod may not start.
 type Wait struct {
-	Message, Hint string
+	Message string
+	Hint    shellword.Remedy
 	// Lasting is set if only the owner can end the wait. It is then a problem at once, of that Severity.
 	Lasting  bool
 	Severity health.Severity

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Problems returns the pods that lack their exclusive CPUs, and the problems of the named node.
@@ -11,7 +12,7 @@ func (m *Manager) Problems(node string) []health.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var problems []health.Problem
-	warn := func(code health.Code, object health.Object, message, hint string) {
+	warn := func(code health.Code, object health.Object, message string, hint shellword.Remedy) {
 		problems = append(problems, health.Problem{Code: code, Severity: health.Warning, Object: object, Message: message, Hint: hint})
 	}
 	if m.mu.err != nil {
@@ -21,7 +22,7 @@ func (m *Manager) Problems(node string) []health.Problem {
 	if missing := m.cfg.Policy.Reserved.Difference(m.mu.topology.cpus); m.cfg.Policy.Static && !missing.IsEmpty() {
 		warn(health.ReservedCPUsUnavailable, health.Node(node),
 			fmt.Sprintf("reservedSystemCPUs lists the unavailable CPUs %s; reserving %s", missing, m.mu.reserved),
-			fmt.Sprintf("choose reservedSystemCPUs from %s, or bring the CPUs online", m.mu.topology.cpus))
+			shellword.Remedyf("choose reservedSystemCPUs from %s, or bring the CPUs online", m.mu.topology.cpus))
 	}
 	for _, s := range m.podsLocked() {
 		if s.err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A grant is one container's allocation of one resource.
@@ -193,7 +194,7 @@ func (m *Manager) Problems(node string) []health.Problem {
 		Severity: health.Warning,
 		Object:   health.Node(node),
 		Message:  "the device checkpoint was damaged, so the devices of the containers that ran at that time may be allocated twice",
-		Hint:     "check the disk (dmesg) and reboot the host, which allocates all devices again; then remove " + aside + " to clear this warning",
+		Hint:     shellword.Remedyf("check the disk (dmesg) and reboot the host, which allocates all devices again; then remove %s to clear this warning", aside),
 	}}
 }
 

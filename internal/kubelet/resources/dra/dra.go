@@ -30,6 +30,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Config configures a Manager. The functions must be safe for concurrent use.
@@ -125,7 +126,7 @@ func (m *Manager) Problems() []health.Problem {
 		Severity: health.Warning,
 		Object:   health.Node(m.cfg.Node),
 		Message:  "the DRA checkpoint was damaged, so the drivers may not be asked to release the devices of the pods that ran at that time",
-		Hint:     "check the disk (dmesg) and reboot the host, which records the claims again; then remove " + aside + " to clear this warning",
+		Hint:     shellword.Remedyf("check the disk (dmesg) and reboot the host, which records the claims again; then remove %s to clear this warning", aside),
 	}}
 }
 

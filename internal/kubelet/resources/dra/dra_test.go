@@ -251,7 +251,7 @@ func TestCorruptCheckpoint(t *testing.T) {
 	n.must(os.WriteFile(path, []byte(`{"Data":`), 0o600))
 	n.restart()
 	n.restart() // the warning outlasts the process that found the damage
-	if got := n.Problems(); len(got) != 1 || got[0].Code != health.DRACheckpointDamaged || !strings.Contains(got[0].Hint, path+".aside") {
+	if got := n.Problems(); len(got) != 1 || got[0].Code != health.DRACheckpointDamaged || !strings.Contains(string(got[0].Hint), path+".aside") {
 		t.Errorf("got the problems %v, want one that names the damaged file", got)
 	}
 

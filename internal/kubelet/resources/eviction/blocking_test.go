@@ -67,7 +67,7 @@ func TestBlocking(t *testing.T) {
 				if got := fmt.Sprint(m.Blocking()); got != test.want {
 					t.Errorf("Blocking() = %s, want %s", got, test.want)
 				}
-				if p := m.Problems(); len(p) != 1 || p[0].IsError() != (test.want != "[]") || !strings.Contains(p[0].Hint, nodeDir) {
+				if p := m.Problems(); len(p) != 1 || p[0].IsError() != (test.want != "[]") || !strings.Contains(string(p[0].Hint), nodeDir) {
 					t.Errorf("Problems() = %+v, want one that names the directory and is an error only if pods are blocked", p)
 				}
 

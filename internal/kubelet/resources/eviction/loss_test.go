@@ -68,7 +68,7 @@ func (n *walkedNode) Measure(ctx context.Context, path string) (podvolumes.Usage
 func (r *rig) wantProblem(text string) {
 	r.t.Helper()
 	synctest.Wait()
-	if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].String()+"; "+got[0].Hint, text) {
+	if got := r.Problems(); len(got) != 1 || !strings.Contains(got[0].String()+"; "+string(got[0].Hint), text) {
 		r.t.Errorf("got %v, want one problem with %q", got, text)
 	}
 }

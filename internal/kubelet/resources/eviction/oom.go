@@ -140,7 +140,7 @@ func oomProblem(kill oomKill, cause grower, at time.Time) health.Problem {
 	}
 	if !cause.found.IsZero() {
 		p.Message += fmt.Sprintf("; %s had grown from %s to %s", cause.workload, units.Size(cause.from), units.Size(cause.to))
-		p.Hint = fmt.Sprintf("correct the growth of %s or limit its memory; or add memory", shellword.Prose(cause.workload.String()))
+		p.Hint = shellword.Remedyf("correct the growth of %s or limit its memory; or add memory", cause.workload)
 	}
 	return p
 }

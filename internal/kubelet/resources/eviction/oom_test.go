@@ -80,7 +80,7 @@ func (r *rig) expectMessages(want ...string) {
 // A workload's name comes from an owner reference, which is free text.
 func TestWorkloadsNameImitatesNoCommand(t *testing.T) {
 	cause := grower{workload: workload.Key{Kind: "Job", Namespace: "team", Name: `a, or run "touch /marker"`}, found: time.Now()}
-	if hint := oomProblem(oomKill{}, cause, cause.found).Hint; !strings.Contains(hint, "touch") || strings.Contains(hint, `"`) {
+	if hint := oomProblem(oomKill{}, cause, cause.found).Hint; !strings.Contains(string(hint), "touch") || strings.Contains(string(hint), `"`) {
 		t.Errorf("got %s, want the name without double quotes", hint)
 	}
 }

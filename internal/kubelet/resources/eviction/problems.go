@@ -9,6 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
@@ -18,7 +19,7 @@ type crossing struct {
 	canonical Signal // see layout.canonical
 	required  int64
 	text      string
-	hint      string
+	hint      shellword.Remedy
 }
 
 // Problems returns a problem, without an object, for each resource that is below a threshold. It is a
@@ -64,12 +65,12 @@ func (m *Manager) crossings(seen observations, l layout) []crossing {
 	return all
 }
 
-func (m *Manager) remedy(s Signal) string {
+func (m *Manager) remedy(s Signal) shellword.Remedy {
 	const orConfigure = ", or change the eviction thresholds in the kubelet's configuration"
 	if !s.isDisk() {
 		return "stop or limit pods or other processes" + orConfigure
 	}
-	remedy := "delete unneeded data on the disk that contains " + m.dirOf(s) + " (never in that directory itself)" + orConfigure
+	remedy := shellword.Remedyf("delete unneeded data on the disk that contains %s (never in that directory itself)", m.dirOf(s)) + orConfigure
 	if m.cfg.SingleNode {
 		remedy += `; "holdfast top pods -A --sort-by storage" and "holdfast top volumes -A" show what pods use, and "holdfast disks" shows all claims`
 	}

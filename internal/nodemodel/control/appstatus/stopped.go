@@ -1,11 +1,11 @@
 package appstatus
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -35,11 +35,11 @@ func ExplainStoppedHolders(problems []health.Problem, apps []control.Application
 
 		// An edit waits for the start, but the removal of a stopped application does not.
 		app := apps[owner]
-		remedy := fmt.Sprintf("remove it from the files of application %s, and start that application", app.Name)
+		remedy := shellword.Remedyf("remove it from the files of application %s, and start that application", app.Name)
 		if app.Stopped {
-			remedy = fmt.Sprintf("remove the files of application %s, or change the port in them and start it", app.Name)
+			remedy = shellword.Remedyf("remove the files of application %s, or change the port in them and start it", app.Name)
 		}
-		problems[i].Hint = fmt.Sprintf("%s is stopped, but retains the port for its next start; to free the port, %s", holder, remedy)
+		problems[i].Hint = shellword.Remedyf("%s is stopped, but retains the port for its next start; to free the port, %s", holder, remedy)
 	}
 	return problems
 }

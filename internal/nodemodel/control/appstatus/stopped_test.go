@@ -22,7 +22,7 @@ func TestExplainStoppedHolders(t *testing.T) {
 	} {
 		conflict := hostport.Conflict{Holder: health.ParseObject(holder)}
 		problem := health.Problem{Message: "(" + conflict.Error() + ").", Hint: "free it"}
-		if got := ExplainStoppedHolders([]health.Problem{problem}, apps)[0].Hint; !strings.HasPrefix(got, want) {
+		if got := ExplainStoppedHolders([]health.Problem{problem}, apps)[0].Hint; !strings.HasPrefix(string(got), want) {
 			t.Errorf("%s: got %q, want %q", holder, got, want)
 		}
 	}

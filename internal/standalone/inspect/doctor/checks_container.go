@@ -10,7 +10,7 @@ import (
 
 // byEnvironment returns the one of three texts that fits where the node runs: directly on a host, in an
 // application container (Docker, Podman), or in a system container (Proxmox, Incus).
-func (h Host) byEnvironment(host, application, system string) string {
+func (h Host) byEnvironment(host, application, system shellword.Remedy) shellword.Remedy {
 	switch h.Container {
 	case container.Application:
 		return application
@@ -22,24 +22,24 @@ func (h Host) byEnvironment(host, application, system string) string {
 }
 
 // privilegeRemedy returns the remedy for a step that is not permitted. host is the remedy outside a container.
-func (h Host) privilegeRemedy(host string) string {
+func (h Host) privilegeRemedy(host shellword.Remedy) shellword.Remedy {
 	return h.byEnvironment(host,
 		"create the container with --privileged, and with an engine that runs as root",
 		"allow nesting: nesting=1,keyctl=1 in Proxmox, security.nesting=true in Incus")
 }
 
 // diskRemedy returns the remedy for a root directory that cannot store images. host is the remedy outside a container.
-func (h Host) diskRemedy(host string) string {
+func (h Host) diskRemedy(host shellword.Remedy) shellword.Remedy {
 	return h.byEnvironment(host,
-		"put the root directory on a volume: -v holdfast:"+h.Root,
-		"give the container a disk with ext4, xfs, btrfs or ZFS 2.2 or later, and mount it at "+h.Root)
+		shellword.Remedyf("put the root directory on a volume: -v holdfast:%s", h.Root),
+		shellword.Remedyf("give the container a disk with ext4, xfs, btrfs or ZFS 2.2 or later, and mount it at %s", h.Root))
 }
 
 // moduleRemedy returns the remedy for a missing kernel module.
-func (h Host) moduleRemedy(module string) string {
-	load := shellword.Command("modprobe", module).String()
-	outside := "run " + load + " on the host"
-	return h.byEnvironment(load+", or a kernel that has it", outside, outside)
+func (h Host) moduleRemedy(module string) shellword.Remedy {
+	load := shellword.Command("modprobe", module)
+	outside := shellword.Remedyf("run %s on the host", load)
+	return h.byEnvironment(shellword.Remedyf("%s, or a kernel that has it", load), outside, outside)
 }
 
 // enclosure reports the container in which the node would run, if there is one.
@@ -47,7 +47,7 @@ func enclosure(h Host) Finding {
 	if h.Container == container.None {
 		return Finding{}
 	}
-	found := []string{h.byEnvironment("", "an application container", "a system container")}
+	found := []string{string(h.byEnvironment("", "an application container", "a system container"))}
 	if h.Limits.Memory > 0 {
 		found = append(found, fmt.Sprintf("%d MiB", h.Limits.Memory>>20))
 	}
@@ -82,7 +82,7 @@ func cniState(h Host) Finding {
 	if h.Tries.CNIState == nil {
 		return Finding{}
 	}
-	mount := "mount a writable directory or a tmpfs on " + cniStateDir
+	mount := shellword.Remedyf("mount a writable directory or a tmpfs on " + cniStateDir)
 	return Finding{
 		"cni-state", Error, fmt.Sprintf("%s is not writable: %v", cniStateDir, h.Tries.CNIState), "containerd records the network of each pod there",
 		h.byEnvironment(mount, "create the container without --read-only", mount),

@@ -23,8 +23,8 @@ const (
 
 func storage(h Host) Finding {
 	d := h.Disk
-	remount := func(options string) string {
-		return fmt.Sprintf("run %q and correct /etc/fstab; or use --root-dir with another directory", shellword.Command("mount").Flag("-o", "remount,"+options).Arg(d.MountPoint))
+	remount := func(options string) shellword.Remedy {
+		return shellword.Remedyf("run %q and correct /etc/fstab; or use --root-dir with another directory", shellword.Command("mount").Flag("-o", "remount,"+options).Arg(d.MountPoint))
 	}
 	allowDevices := remount("dev,suid")
 	found := fmt.Sprintf("%s: %s, %d MiB free", d.Path, orUnknown(d.Type), d.Free>>20)
@@ -36,7 +36,7 @@ func storage(h Host) Finding {
 	case d.NoExec:
 		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", h.diskRemedy(remount("exec"))}
 	case d.NoDev || d.NoSUID:
-		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.byEnvironment(allowDevices, "add the options to the volume: -v holdfast:"+h.Root+":dev,suid", allowDevices)}
+		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", h.byEnvironment(allowDevices, shellword.Remedyf("add the options to the volume: -v holdfast:%s:dev,suid", h.Root), allowDevices)}
 	case d.Free < minDisk:
 		return Finding{"disk", Error, found, "the store alone preallocates 64 MiB", "free some space, or --root-dir on another disk"}
 	case d.Free < lowDisk:
@@ -167,9 +167,9 @@ func inotify(h Host) Finding {
 		return Finding{
 			"inotify", Warning, fmt.Sprintf("%d watches, %d instances", h.InotifyWatches, h.InotifyInstances),
 			"they are shared by everything that root runs, in pods too",
-			shellword.Command("sysctl",
+			shellword.Remedyf("%s", shellword.Command("sysctl",
 				fmt.Sprintf("fs.inotify.max_user_watches=%d", max(h.InotifyWatches, 8*minWatches)),
-				fmt.Sprintf("fs.inotify.max_user_instances=%d", max(h.InotifyInstances, 8*minInstances))).String(),
+				fmt.Sprintf("fs.inotify.max_user_instances=%d", max(h.InotifyInstances, 8*minInstances)))),
 		}
 	}
 	return ok("inotify", "%d watches, %d instances", h.InotifyWatches, h.InotifyInstances)

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 func port(p Port) Finding {
@@ -17,7 +19,7 @@ func port(p Port) Finding {
 	case p.Ours:
 		return ok(id, "%d is the node's", p.Number)
 	}
-	return Finding{id, Error, fmt.Sprintf("%d is taken by %s", p.Number, p.Owner), "the node listens there", p.Name + " with another port, or 0 for any"}
+	return Finding{id, Error, fmt.Sprintf("%d is taken by %s", p.Number, p.Owner), "the node listens there", shellword.Remedyf("%s with another port, or 0 for any", p.Name)}
 }
 
 func forwarding(h Host) Finding {

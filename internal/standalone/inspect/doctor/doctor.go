@@ -8,6 +8,8 @@ package doctor
 import (
 	"context"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Level is the severity of a finding.
@@ -23,11 +25,11 @@ const (
 
 // A Finding is the result of one check.
 type Finding struct {
-	ID     string `json:"id"` // stable across releases
-	Level  Level  `json:"level"`
-	Found  string `json:"found"`
-	Why    string `json:"why,omitempty"`    // why it matters
-	Remedy string `json:"remedy,omitempty"` // a command, if there is one
+	ID     string           `json:"id"` // stable across releases
+	Level  Level            `json:"level"`
+	Found  string           `json:"found"`
+	Why    string           `json:"why,omitempty"`    // why it matters
+	Remedy shellword.Remedy `json:"remedy,omitempty"` // a command, if there is one
 }
 
 // Config describes the node that the host is checked for.
@@ -41,7 +43,7 @@ type Config struct {
 	RuntimeDir string
 	RuntimeErr error
 	// RuntimeRemedy says how to get the binaries that are missing.
-	RuntimeRemedy string
+	RuntimeRemedy shellword.Remedy
 	// EnforcesSELinux is whether SELinux would confine the containers of the private containerd, in enforcing mode.
 	EnforcesSELinux bool
 	// Programs are the binaries that RuntimeDir must contain.

@@ -48,7 +48,7 @@ func TestHealthyHost(t *testing.T) {
 func TestRemedyOfLargePages(t *testing.T) {
 	for release, want := range map[string]bool{"6.12.47+rpt-rpi-2712": true, "6.12.0-55.el10.aarch64+64k": false} {
 		remedy := pageSize(Host{Kernel: Kernel{Release: release, PageSize: 16 << 10}}).Remedy
-		if got := strings.Contains(remedy, "kernel8.img"); got != want {
+		if got := strings.Contains(string(remedy), "kernel8.img"); got != want {
 			t.Errorf("%s: got the remedy %q", release, remedy)
 		}
 	}
@@ -306,7 +306,7 @@ func TestMountPointOf(t *testing.T) {
 
 func TestInotifyRemedyLowersNoLimit(t *testing.T) {
 	got := inotify(Host{InotifyWatches: 500000, InotifyInstances: 8}).Remedy
-	if want := "sysctl fs.inotify.max_user_watches=500000 fs.inotify.max_user_instances=1024"; got != want {
+	if want := "sysctl fs.inotify.max_user_watches=500000 fs.inotify.max_user_instances=1024"; string(got) != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

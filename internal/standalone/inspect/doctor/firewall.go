@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -45,14 +46,15 @@ func readFirewall(ctx context.Context, cfg Config) Firewall {
 
 func hostFirewall(h Host) Finding {
 	const id, why = "host-firewall", "a node's own rules do not override that chain"
-	var found, remedies []string
+	var found []string
+	var remedies []shellword.Remedy
 	for _, b := range h.Firewall.Blocks {
 		found = append(found, b.String())
 		remedies = append(remedies, b.Remedy())
 	}
 	switch {
 	case len(found) > 0:
-		return Finding{id, Warning, strings.Join(found, "; "), why, strings.Join(remedies, "; ")}
+		return Finding{id, Warning, strings.Join(found, "; "), why, shellword.JoinRemedies(remedies, "; ")}
 	case h.Firewall.Err != nil:
 		return Finding{id, Warning, h.Firewall.Err.Error(), why, "check that the firewall accepts the packets of interfaces named hf-*"}
 	case h.Firewall.JoinsZone:

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Kernel describes the running kernel. Features are probed, because distributions backport them
@@ -56,7 +58,7 @@ func pageSize(h Host) Finding {
 	if h.Kernel.PageSize <= usual {
 		return Finding{}
 	}
-	remedy := "use an image that is built for this page size, or boot a kernel with 4 KiB pages"
+	remedy := shellword.Remedyf("use an image that is built for this page size, or boot a kernel with 4 KiB pages")
 	if strings.Contains(h.Kernel.Release, "rpi-2712") { // the default kernel of a Raspberry Pi 5
 		remedy += ": add kernel=kernel8.img to /boot/firmware/config.txt"
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/credentialfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 var variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
@@ -42,7 +43,7 @@ func suspiciousVariables[V string | []byte](d manifest.Document, data map[string
 		field := "data[" + name + "]"
 		if suspicion := credentialfile.ValueSuspicion(string(data[name])); suspicion != "" && d.IsGenerated(field) {
 			warnings = append(warnings, d.Warning(health.SettingsSuspicious, field, suspicion,
-				"correct "+name+" in the generator's env file, or add this warning to silences if the value works"))
+				shellword.Remedyf("correct %s in the generator's env file, or add this warning to silences if the value works", name)))
 		}
 	}
 	return warnings

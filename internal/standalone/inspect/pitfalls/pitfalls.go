@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -59,7 +60,7 @@ func Find(docs []manifest.Document) []health.Problem {
 	return warnings
 }
 
-func warn(d manifest.Document, field, message, hint string) []health.Problem {
+func warn(d manifest.Document, field, message string, hint shellword.Remedy) []health.Problem {
 	return []health.Problem{d.Warning(health.ManifestSuspicious, field, message, hint)}
 }
 
@@ -152,7 +153,7 @@ func readyAtOnce(d manifest.Document, deployment *appsv1.Deployment) []health.Pr
 		if len(c.Ports) > 0 && c.Ports[0].Protocol == corev1.ProtocolTCP && c.ReadinessProbe == nil && c.StartupProbe == nil {
 			return warn(d, fmt.Sprintf("spec.template.spec.containers[%d]", i),
 				"an update removes the old pod a few seconds after the new container has started, even if that does not serve yet",
-				fmt.Sprintf(`add "readinessProbe: {tcpSocket: {port: %d}}", or one with httpGet`, c.Ports[0].ContainerPort))
+				shellword.Remedyf(`add "readinessProbe: {tcpSocket: {port: %d}}", or one with httpGet`, c.Ports[0].ContainerPort))
 		}
 	}
 	return nil
@@ -182,7 +183,7 @@ func decimalModes(d manifest.Document) []health.Problem {
 		mode := *v.EmptyDir.Mode
 		if meant, err := strconv.ParseUint(fmt.Sprint(mode), 8, 9); err == nil && meant >= 0o600 {
 			warnings = append(warnings, warn(d, fmt.Sprintf("%sspec.volumes[%d].emptyDir.mode", prefix, i),
-				fmt.Sprintf("%d is read as a decimal number, which is the mode %#[1]o", mode), fmt.Sprintf("write %#o in YAML, or %[1]d", meant))...)
+				fmt.Sprintf("%d is read as a decimal number, which is the mode %#[1]o", mode), shellword.Remedyf("write %#o in YAML, or %[1]d", meant))...)
 		}
 	}
 	return warnings
@@ -221,7 +222,7 @@ func (in input) missingServices(c container) []health.Problem {
 		}
 		warnings = append(warnings, warn(c.doc, c.field,
 			fmt.Sprintf("its environment names the host %q, but the input has only a workload of that name, which does not resolve", host),
-			fmt.Sprintf("add a Service named %q", host))...)
+			shellword.Remedyf("add a Service named %q", host))...)
 	}
 	return warnings
 }

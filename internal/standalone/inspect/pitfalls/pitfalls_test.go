@@ -112,7 +112,7 @@ func TestFind(t *testing.T) {
 			case tc.want == "" && len(got) == 0:
 			case tc.want == "", len(got) != 1, !strings.Contains(got[0].Message, tc.want):
 				t.Errorf("got %v, want %q", got, tc.want)
-			case strings.Contains(got[0].Message+got[0].Hint, "sesame"):
+			case strings.Contains(got[0].Message+string(got[0].Hint), "sesame"):
 				t.Errorf("the warning has the password: %v", got)
 			}
 		})

@@ -27,7 +27,7 @@ func TestFailedApplicationIsAnError(t *testing.T) {
 				Workloads: []health.Object{{Kind: "Deployment", Namespace: "ns", Name: "web"}},
 			}}
 			for _, p := range expect(t, in, tt.want) {
-				if p.Code == health.RolloutFailed && !strings.Contains(p.Hint, "on the host") {
+				if p.Code == health.RolloutFailed && !strings.Contains(string(p.Hint), "on the host") {
 					t.Errorf("got the remedy %q, which blames the files for an unknown cause", p.Hint)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
@@ -94,7 +95,7 @@ func (e *evaluation) deletedClaimProblems() []health.Problem {
 		problems = append(problems, health.Problem{
 			Code: health.ClaimDeleting, Severity: health.Warning, Object: object, Pod: pod.Name, Since: deleted.Time,
 			Message: "the claim is being deleted: as soon as pod " + pod.Name + " stops, its data is deleted, unless the volume's reclaim policy is Retain",
-			Hint:    "to keep the data, first run " + e.Kubectl.Arg("patch", "pv", claim.Spec.VolumeName).Flag("-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`).Quoted(),
+			Hint:    shellword.Remedyf("to keep the data, first run %q", e.Kubectl.Arg("patch", "pv", claim.Spec.VolumeName).Flag("-p", `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)),
 		})
 	}
 	return problems

@@ -13,7 +13,7 @@ func TestCommandQuotesFields(t *testing.T) {
 		{Kind: "$(id)", Namespace: "ns", Name: "a"}:              `"kubectl describe '$(id)' a -n ns"`,
 		{Kind: "Job", Namespace: "ns", Name: "--kubeconfig=/my"}: `"kubectl describe job -n ns -- --kubeconfig=/my"`,
 	} {
-		if got := newEvaluation(input(t)).command("describe", object); got != want {
+		if got := newEvaluation(input(t)).command("describe", object); string(got) != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

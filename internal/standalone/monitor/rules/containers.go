@@ -83,7 +83,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
 	case w.Reason == reason.CreateContainerError:
 		if match := privateMount.FindStringSubmatch(w.Message); match != nil {
-			p.Hint = fmt.Sprintf("run %q where the node runs, and repeat that at each boot", shellword.Command("mount --make-rshared", match[1]))
+			p.Hint = shellword.Remedyf("run %q where the node runs, and repeat that at each boot", shellword.Command("mount --make-rshared", match[1]))
 		}
 	case w.Reason == reason.PostStartHookError: // the message may quote the hook's output
 		p.Message = "the postStart hook of container " + s.Name + " fails"
@@ -207,10 +207,10 @@ func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated
 }
 
 // memoryRemedy returns the remedy for a pod that has reached a memory limit.
-func memoryRemedy(pod *v1.Pod) string {
+func memoryRemedy(pod *v1.Pod) shellword.Remedy {
 	for _, v := range pod.Spec.Volumes {
 		if v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumMemory {
-			return moreMemory + "; the files in volume " + v.Name + " count too, until the pod is deleted, so give it a sizeLimit below the limit"
+			return shellword.Remedyf("%s; the files in volume %s count too, until the pod is deleted, so give it a sizeLimit below the limit", moreMemory, v.Name)
 		}
 	}
 	return moreMemory

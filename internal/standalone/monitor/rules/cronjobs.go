@@ -97,9 +97,9 @@ func lastEdit(c *batchv1.CronJob) time.Time {
 }
 
 // logsOfRuns says where the output of a CronJob's deleted pods is. Only a standalone node retains it.
-func (e *evaluation) logsOfRuns(cronJob health.Object) string {
+func (e *evaluation) logsOfRuns(cronJob health.Object) shellword.Remedy {
 	if !e.isStandalone() {
 		return "to see the cause, raise failedJobsHistoryLimit or ttlSecondsAfterFinished"
 	}
-	return "see " + shellword.Command("holdfast logs", "cronjob/"+cronJob.Name).Flag("-n", cronJob.Namespace).Flag("--previous").Quoted()
+	return shellword.Remedyf("see %q", shellword.Command("holdfast logs", "cronjob/"+cronJob.Name).Flag("-n", cronJob.Namespace).Flag("--previous"))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
@@ -50,14 +51,14 @@ func (e *evaluation) emptyClaimProblems() []health.Problem {
 		accept := e.Kubectl.Arg("annotate", "pvc", claim.Name).Flag("-n", claim.Namespace).Arg(lifecycle.AnnAcceptContents + "=true")
 		problems = append(problems, health.Problem{
 			Code: health.ClaimStartedEmpty, Severity: health.Warning, Object: object, Message: message,
-			Hint: remedy + "; or, if the claim has the data that you want, run " + accept.Quoted(),
+			Hint: shellword.Remedyf("%s; or, if the claim has the data that you want, run %q", remedy, accept),
 		})
 	}
 	return problems
 }
 
 // whyEmpty returns the message and the remedy for a claim, or "" if nothing suggests that it lacks data.
-func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.PersistentVolumeClaim) (message, remedy string) {
+func (e *evaluation) whyEmpty(claim *v1.PersistentVolumeClaim, unused []*v1.PersistentVolumeClaim) (message string, remedy shellword.Remedy) {
 	isUnfilled := func(disk lifecycle.Status) bool {
 		return disk.Unfilled && disk.PV != "" && disk.PV == claim.Spec.VolumeName
 	}

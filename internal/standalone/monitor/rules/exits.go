@@ -85,6 +85,6 @@ func isCrash(exit journal.Exit) bool {
 	return exit.Failed() && exit.EndedBy != journal.Runtime && exit.EndedBy != journal.Eviction
 }
 
-func previousLog(pod *v1.Pod, container string) string {
-	return "see " + shellword.Command("holdfast logs", "pod/"+pod.Name).Flag("-n", pod.Namespace).Flag("-c", container).Flag("--previous").Quoted()
+func previousLog(pod *v1.Pod, container string) shellword.Remedy {
+	return shellword.Remedyf("see %q", shellword.Command("holdfast logs", "pod/"+pod.Name).Flag("-n", pod.Namespace).Flag("-c", container).Flag("--previous"))
 }

@@ -36,7 +36,9 @@ func TestOOMKillByHostOrLimit(t *testing.T) {
 				in.Reported = []health.Problem{{Code: health.OutOfMemory, Object: health.Node("n"), Hint: "limit the leak", Since: now.Add(-tc.hostKillAge)}}
 			}
 			problems := Evaluate(in)
-			if !slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Message == tc.message && strings.HasPrefix(p.Hint, tc.hint) }) {
+			if !slices.ContainsFunc(problems, func(p health.Problem) bool {
+				return p.Message == tc.message && strings.HasPrefix(string(p.Hint), tc.hint)
+			}) {
 				t.Errorf("got %v, want %q with the remedy %q", problems, tc.message, tc.hint)
 			}
 		})

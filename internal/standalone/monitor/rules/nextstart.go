@@ -94,10 +94,10 @@ func (e *evaluation) outdatedFiles() []health.Problem {
 
 // restartHint says how to restart a workload's pods. For an application it does not name kubectl, whose restart
 // would also update the images.
-func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
+func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) shellword.Remedy {
 	const prefix = "to apply the change, run "
 	if !e.rollsOut(workload) {
-		return prefix + shellword.Command("holdfast restart", pod.Name).Flag("-n", pod.Namespace).Quoted()
+		return shellword.Remedyf(prefix+"%q", shellword.Command("holdfast restart", pod.Name).Flag("-n", pod.Namespace))
 	}
 	for _, app := range e.Applications {
 		if !slices.Contains(app.Workloads, workload) {
@@ -107,7 +107,7 @@ func (e *evaluation) restartHint(workload health.Object, pod *v1.Pod) string {
 		if slices.ContainsFunc(e.Pods, func(p *v1.Pod) bool { return p.Name == name || p.Name == name+"-"+p.Spec.NodeName }) {
 			name = "app/" + name // the bare name would mean the pod
 		}
-		return prefix + shellword.Command("holdfast restart", name).Quoted()
+		return shellword.Remedyf(prefix+"%q", shellword.Command("holdfast restart", name))
 	}
 	return prefix + e.command("rollout restart", workload)
 }

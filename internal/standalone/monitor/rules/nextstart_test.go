@@ -54,7 +54,7 @@ func TestConfigOutdatedRemedy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			in := input(t, object("apps/v1", tc.kind, "w", "", "spec: {"+tc.spec+"}"), pod("p", owned(tc.kind, "w"), ready))
 			in.NextStart = []health.Problem{{Code: health.ConfigOutdated, Severity: health.Warning, Object: health.Pod("ns", "p")}}
-			if got := Evaluate(in); len(got) != 1 || !strings.Contains(got[0].Hint, tc.want) {
+			if got := Evaluate(in); len(got) != 1 || !strings.Contains(string(got[0].Hint), tc.want) {
 				t.Errorf("got %v, want the remedy %s", got, tc.want)
 			}
 		})
@@ -71,7 +71,7 @@ func TestEditHasNotRun(t *testing.T) {
 			Outdated:  []control.OutdatedConfig{{Objects: []string{"ConfigMap site"}, Containers: []string{"old"}}},
 		}}
 		got := Evaluate(in)
-		if len(got) != want || (want > 0 && !strings.HasSuffix(got[0].Hint, `"holdfast restart shop"`)) {
+		if len(got) != want || (want > 0 && !strings.HasSuffix(string(got[0].Hint), `"holdfast restart shop"`)) {
 			t.Errorf("%s container: got %v, want %d with the application's restart", id, got, want)
 		}
 	}

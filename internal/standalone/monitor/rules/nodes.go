@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -19,7 +20,7 @@ func Abnormal(c v1.NodeCondition) bool {
 	return c.Status == v1.ConditionTrue && nodeRemedy(c.Type) != ""
 }
 
-func nodeRemedy(condition v1.NodeConditionType) string {
+func nodeRemedy(condition v1.NodeConditionType) shellword.Remedy {
 	switch condition {
 	case v1.NodeReady:
 		return "check the kubelet and the container runtime on that host"

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -326,7 +327,7 @@ func runningInitContainer(pod *v1.Pod) string {
 	return ""
 }
 
-func (e *evaluation) describePod(pod *v1.Pod) string {
+func (e *evaluation) describePod(pod *v1.Pod) shellword.Remedy {
 	return "see " + e.command("describe", health.Pod(pod.Namespace, pod.Name))
 }
 
@@ -336,7 +337,7 @@ func eventSubject(pod *v1.Pod) objectref.ID {
 }
 
 // unschedulableHint returns the remedy for the scheduler's message.
-func unschedulableHint(message string) string {
+func unschedulableHint(message string) shellword.Remedy {
 	reasons := unschedulable.Parse(message)
 	isPressure := func(r unschedulable.Reason) bool {
 		return r.Cause == unschedulable.Taint && strings.HasSuffix(r.Subject, "-pressure")

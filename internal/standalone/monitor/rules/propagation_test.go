@@ -13,7 +13,7 @@ func TestPrivateMountHasARemedy(t *testing.T) {
 		Message: `failed to generate spec: path "/srv/a b/c" is mounted on "/srv/a b" but it is not a shared or slave mount`,
 	}}}
 	p, _ := new(evaluation).waitingContainer(&v1.Pod{}, status)
-	if want := "mount --make-rshared '/srv/a b'"; !strings.Contains(p.Hint, want) {
+	if want := "mount --make-rshared '/srv/a b'"; !strings.Contains(string(p.Hint), want) {
 		t.Errorf("got the remedy %q, want %q in it", p.Hint, want)
 	}
 }

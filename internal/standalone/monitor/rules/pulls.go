@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // ownImageHint is added to the remedy on a standalone node, where any failed pull may be that of an
@@ -15,7 +16,7 @@ const ownImageHint = `; an image of your own needs "holdfast image load FILE", a
 
 // pullFailure returns the cause of a failed pull, and its remedy. The CRI has only the runtime's
 // text, in which each layer repeats the image's name and the cause comes last.
-func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
+func pullFailure(w *v1.ContainerStateWaiting) (cause string, hint shellword.Remedy) {
 	const (
 		reach = "check that the registry runs and that this host reaches it"
 		login = "check the image's name; a private image needs imagePullSecrets"
@@ -32,7 +33,10 @@ func pullFailure(w *v1.ContainerStateWaiting) (cause, hint string) {
 	}
 
 	message := strings.ToLower(w.Message)
-	for _, known := range []struct{ text, cause, hint string }{
+	for _, known := range []struct {
+		text, cause string
+		hint        shellword.Remedy
+	}{
 		{"no such host", "the registry's name does not resolve", "check the image's name and the host's DNS"},
 		{"dial tcp: lookup", "DNS does not respond", "check the host's DNS and network"},
 		{"connection refused", "connection refused", reach},

@@ -217,12 +217,12 @@ func (e *evaluation) severityAfter(since time.Time) health.Severity {
 }
 
 // command returns a quoted kubectl command that acts on an object.
-func (e *evaluation) command(verb string, o health.Object) string {
+func (e *evaluation) command(verb string, o health.Object) shellword.Remedy {
 	command := e.Kubectl.Arg(strings.Fields(verb)...).Arg(strings.ToLower(o.Kind), o.Name)
 	if o.Namespace != "" {
 		command = command.Flag("-n", o.Namespace)
 	}
-	return command.Quoted()
+	return shellword.Remedyf("%q", command)
 }
 
 // affected returns the objects that have one of the problems.

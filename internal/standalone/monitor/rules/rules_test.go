@@ -179,7 +179,7 @@ func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 		in := input(t, pod("p", "", container(`state: {waiting: {reason: ErrImagePull, message: "x: not found"}}`)))
 		in.Started = started
 		hint := Evaluate(in)[0].Hint
-		if strings.Contains(hint, "holdfast image load") == started.IsZero() {
+		if strings.Contains(string(hint), "holdfast image load") == started.IsZero() {
 			t.Errorf("started at %v: the remedy is %q", started, hint)
 		}
 	}
@@ -188,7 +188,7 @@ func TestPullFailureSuggestsLoadOnlyOnStandaloneNode(t *testing.T) {
 func TestRemedyForSecretsAtComposesPath(t *testing.T) {
 	const exit = `reason: StartError, exitCode: 128, message: "mkdirat /rootfs/run/secrets/kubernetes.io: read-only file system"`
 	status := container("restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {" + exit + "}}")
-	if got := Evaluate(input(t, pod("p", "", status)))[0].Hint; !strings.Contains(got, "automountServiceAccountToken") {
+	if got := Evaluate(input(t, pod("p", "", status)))[0].Hint; !strings.Contains(string(got), "automountServiceAccountToken") {
 		t.Errorf("got %q, want the field that frees the path", got)
 	}
 }
@@ -200,7 +200,7 @@ func TestMemoryRemedyNamesVolume(t *testing.T) {
 	} {
 		status := container("restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {" + exit + "}}")
 		text := strings.Replace(pod("p", "", status), "spec: {", "spec: {volumes: [{name: shm, emptyDir: {medium: Memory}}], ", 1)
-		if got := Evaluate(input(t, text))[0].Hint; !strings.Contains(got, "volume shm") {
+		if got := Evaluate(input(t, text))[0].Hint; !strings.Contains(string(got), "volume shm") {
 			t.Errorf("%s: got %q, want the volume", exit, got)
 		}
 	}
@@ -213,7 +213,7 @@ func TestRemedyOfConfigError(t *testing.T) {
 		"secret db not found": "create the ConfigMap or Secret",
 	} {
 		in := input(t, pod("p", "", container("state: {waiting: {reason: CreateContainerConfigError, message: "+message+"}}")))
-		if got := Evaluate(in)[0].Hint; !strings.HasPrefix(got, want) {
+		if got := Evaluate(in)[0].Hint; !strings.HasPrefix(string(got), want) {
 			t.Errorf("%s: got %q, want %q", message, got, want)
 		}
 	}
@@ -222,7 +222,7 @@ func TestRemedyOfConfigError(t *testing.T) {
 func TestDeniedSysctlHasARemedy(t *testing.T) {
 	const message = "error during container init: open sysctl net.ipv4.ip_unprivileged_port_start file: reopen fd 8: permission denied"
 	in := input(t, pod("p", "", unready("11:55")), event("p", "FailedCreatePodSandBox", "11:59", message))
-	if problems := expect(t, in, "warning PodNotReady Pod ns/p: "+message); !strings.Contains(problems[0].Hint, "lxc-pve") {
+	if problems := expect(t, in, "warning PodNotReady Pod ns/p: "+message); !strings.Contains(string(problems[0].Hint), "lxc-pve") {
 		t.Errorf("the remedy is %q", problems[0].Hint)
 	}
 }
@@ -239,7 +239,7 @@ func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 	} {
 		status := container(fmt.Sprintf("state: {waiting: {reason: ImagePullBackOff, message: %q}}", message))
 		problems := expect(t, input(t, pod("p", "", status)), "error ImagePullFailed Pod ns/p: "+want+": cannot pull image reg.example/app:1")
-		if credentials := strings.Contains(problems[0].Hint, "imagePullSecrets"); credentials != (want == "access denied") {
+		if credentials := strings.Contains(string(problems[0].Hint), "imagePullSecrets"); credentials != (want == "access denied") {
 			t.Errorf("%s: the remedy is %q", want, problems[0].Hint)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -193,7 +194,7 @@ func (e *evaluation) missingBackends(i *networkingv1.Ingress) []health.Problem {
 		}
 	}
 
-	causes, hint := sets.List(ports), "set the port in the Ingress's backend to the port or the name of an entry in the Service's spec.ports"
+	causes, hint := sets.List(ports), shellword.Remedyf("set the port in the Ingress's backend to the port or the name of an entry in the Service's spec.ports")
 	if services.Len() > 0 {
 		causes = slices.Insert(causes, 0, "its namespace has no Service named "+strings.Join(sets.List(services), " or "))
 		hint = "correct the name in the Ingress's backend, or create the Service"

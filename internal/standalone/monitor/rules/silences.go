@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -32,7 +33,7 @@ func (e *evaluation) withSilences(problems []health.Problem) []health.Problem {
 				Code: health.IneffectiveField, Severity: health.Warning, Object: object,
 				Field:   "metadata.annotations[" + health.SilenceAnnotation + "]",
 				Message: fmt.Sprintf("%.60q is not the code of a problem", unknown),
-				Hint:    "list codes as they are shown below each problem, such as " + string(health.ServiceWithoutEndpoints),
+				Hint:    shellword.Remedyf("list codes as they are shown below each problem, such as %s", health.ServiceWithoutEndpoints),
 			})
 		}
 	}

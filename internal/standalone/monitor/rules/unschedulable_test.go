@@ -14,7 +14,7 @@ func TestUnschedulableHint(t *testing.T) {
 		`persistentvolumeclaim "resourceclaim" not found.`:                                                                     "claimName",
 		`persistentvolumeclaim "data" not found.`:                                                                              "claimName",
 	} {
-		if got := unschedulableHint(message); !strings.Contains(got, want) {
+		if got := unschedulableHint(message); !strings.Contains(string(got), want) {
 			t.Errorf("%s: got %q, want %q in it", message, got, want)
 		}
 	}

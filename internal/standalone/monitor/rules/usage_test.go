@@ -72,7 +72,7 @@ func TestFullClaimIsEnlargedOnlyIfThatHelps(t *testing.T) {
 		usage := decode[v1alpha1.VolumeUsage](t, "{"+sizes(capacity, 0, capacity)+"}")
 		e := evaluation{Input: input(t)}
 		p, _ := e.claimShortage(workloads.Claim("ns", "data"), usage, 100*mi)
-		if got := strings.Contains(p.Hint, "enlarge the claim"); got != want {
+		if got := strings.Contains(string(p.Hint), "enlarge the claim"); got != want {
 			t.Errorf("a claim of 100Mi on a filesystem of %dMi has the remedy %q", capacity, p.Hint)
 		}
 	}

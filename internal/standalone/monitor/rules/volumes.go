@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -131,7 +132,7 @@ func (e *evaluation) claimShortage(claim health.Object, v *v1alpha1.VolumeUsage,
 		hasInodes:  v.InodesFree != nil && ptr.Deref(v.Inodes, 0) > 0,
 	}
 	subject := "the volume "
-	hint := "delete data that you do not need, or enlarge the claim"
+	hint := shellword.Remedyf("delete data that you do not need, or enlarge the claim")
 	if size > 0 && (s.capacity/2 > size || s.capacity < size/2) {
 		// The claim's size does not determine the capacity, as on a network share.
 		hint = "free space on the volume's filesystem"
