@@ -127,7 +127,8 @@ func fakeV2(t *testing.T, groups ...string) tree {
 		}
 		for name, content := range map[string]string{
 			"cgroup.controllers": "cpuset cpu memory pids", "cgroup.subtree_control": "cpuset cpu memory",
-			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "memory.min": "0", "memory.swap.max": "max", "pids.max": "max", "hugetlb.2MB.max": "max",
+			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "memory.min": "0", "memory.swap.max": "max", "pids.max": "max",
+			"hugetlb.2MB.max": "max", "hugetlb.2MB.rsvd.max": "max",
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(content+"\n"), 0o644); err != nil {
 				t.Fatal(err)
@@ -163,6 +164,7 @@ func TestEnsureV2(t *testing.T) {
 		{group, "memory.swap.max", "0"},
 		{group, "pids.max", "50"},
 		{group, "hugetlb.2MB.max", "0"},
+		{group, "hugetlb.2MB.rsvd.max", "0"},
 		{group, "cgroup.subtree_control", "+pids"},
 		{"/", "cgroup.subtree_control", "+pids"},
 		{"/hf", "cpu.weight", "79"},

@@ -244,7 +244,8 @@ func (t tree) setV2(group string, l limits) error {
 }
 
 // setHugePages limits every page size that the kernel supports to the pod's request, which is zero
-// for sizes that it did not request.
+// for sizes that it did not request. It limits the reserved pages too. Otherwise a process could map
+// more pages than it may use, and would get SIGBUS when it accesses them.
 func (t tree) setHugePages(controller, group, suffix string, want map[string]int64) error {
 	mount, ok := t.dirs[controller]
 	if !ok {
@@ -257,11 +258,12 @@ func (t tree) setHugePages(controller, group, suffix string, want map[string]int
 	var errs []error
 	for _, file := range files {
 		name := filepath.Base(file)
-		size := strings.TrimSuffix(strings.TrimPrefix(name, "hugetlb."), suffix)
-		if strings.Contains(size, ".") {
-			continue // hugetlb.2MB.rsvd.max and the like
+		size, isReserved := strings.CutSuffix(strings.TrimSuffix(strings.TrimPrefix(name, "hugetlb."), suffix), ".rsvd")
+		err := t.write(controller, group, name, number(want[size]))
+		if isReserved && errors.Is(err, unix.EBUSY) {
+			continue // The pod has reserved more under an earlier release, and must keep running.
 		}
-		errs = append(errs, t.write(controller, group, name, number(want[size])))
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
