@@ -29,8 +29,16 @@ type limits struct {
 	memory    int64            // bytes; 0 means unlimited
 	pids      int64            // 0 means unlimited
 	hugePages map[string]int64 // bytes by the kernel's name for the page size, such as 2MB
-	noSwap    bool
+	swap      swapLimit
 }
+
+// A swapLimit is the value of a pod's memory.swap.max. The zero value leaves that file unchanged.
+type swapLimit string
+
+const (
+	noSwap        swapLimit = "0"
+	unlimitedSwap swapLimit = "max"
+)
 
 // limitsOf computes a pod's cgroup limits like upstream's ResourceConfigForPod: the pod is limited
 // only if it has a pod-level limit or every container has a limit.

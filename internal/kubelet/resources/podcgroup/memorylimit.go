@@ -85,6 +85,20 @@ func (m *Manager) safeAllocatableMemory() (int64, error) {
 	return want, nil
 }
 
+// swapLimitOf returns the swap limit to write for a pod's cgroup, which may have been created under another setting.
+func (m *Manager) swapLimitOf(group string) swapLimit {
+	switch {
+	case !m.V2():
+		return ""
+	case !m.cfg.NoSwap:
+		return unlimitedSwap
+	case m.tree.swapUsage(group) > 0: // the pod may not fit into its memory limit without swap
+		return ""
+	default:
+		return noSwap
+	}
+}
+
 // SwapUsage returns the bytes that a container of a pod has in swap, or 0 if they are unknown.
 func (m *Manager) SwapUsage(pod *v1.Pod, containerID string) uint64 {
 	return m.tree.swapUsage(m.Container(m.Group(pod), containerID))

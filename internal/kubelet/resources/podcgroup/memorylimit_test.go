@@ -91,6 +91,15 @@ func TestNoSwapSparesASwappingPod(t *testing.T) {
 	}
 }
 
+func TestPodMaySwapAfterNoSwap(t *testing.T) {
+	m := managerWithFiles(t, Config{}, burstablePod, map[string]string{"memory.swap.max": "0"})
+	_, err := m.Ensure(t.Context(), podWith("u1", bound))
+	testkit.Must(t, err)
+	if got := m.tree.value(t, "", burstablePod, "memory.swap.max"); got != "max" {
+		t.Errorf("memory.swap.max = %q, want max", got)
+	}
+}
+
 func TestSwapUsage(t *testing.T) {
 	m := managerWithFiles(t, Config{}, burstablePod+"/c1", map[string]string{"memory.swap.current": "4096"})
 	if got := m.SwapUsage(podWith("u1", bound), "c1"); got != 4096 {

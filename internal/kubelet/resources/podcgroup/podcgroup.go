@@ -208,8 +208,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 
 	group := m.layout.Load().pod(want.class, pod.UID)
 	want.memory = m.tree.safeMemoryLimit(group, want.memory)
-	// A pod that began to swap under another setting may not fit into its memory limit without swap.
-	want.noSwap = m.cfg.NoSwap && m.V2() && m.tree.swapUsage(group) == 0
+	want.swap = m.swapLimitOf(group)
 	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err
 	}

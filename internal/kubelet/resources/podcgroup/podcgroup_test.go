@@ -67,18 +67,18 @@ func TestLimitsOf(t *testing.T) {
 		pod  *v1.Pod
 		want limits
 	}{
-		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, defaultPeriod, 128 << 20, 99, none, false}},
-		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, defaultPeriod, 0, 99, none, false}},
-		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, defaultPeriod, 2 << 30, 99, none, false}},
-		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, defaultPeriod, 0, 99, none, false}},
-		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, false}},
-		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, defaultPeriod, 0, 99, none, false}},
-		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, defaultPeriod, 0, 99, map[string]int64{"2MB": 4 << 20}, false}},
-		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, defaultPeriod, 268 << 20, 99, none, false}},
-		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, defaultPeriod, 0, 99, none, false}},
-		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, defaultPeriod, 268 << 20, 99, none, false}},
-		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, false}},
-		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, defaultPeriod, 128 << 20, 99, none, false}},
+		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, defaultPeriod, 128 << 20, 99, none, ""}},
+		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, defaultPeriod, 0, 99, none, ""}},
+		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, defaultPeriod, 2 << 30, 99, none, ""}},
+		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, defaultPeriod, 0, 99, none, ""}},
+		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, ""}},
+		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, defaultPeriod, 0, 99, none, ""}},
+		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, defaultPeriod, 0, 99, map[string]int64{"2MB": 4 << 20}, ""}},
+		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, defaultPeriod, 268 << 20, 99, none, ""}},
+		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, defaultPeriod, 0, 99, none, ""}},
+		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, defaultPeriod, 268 << 20, 99, none, ""}},
+		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, defaultPeriod, 0, 99, none, ""}},
+		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, defaultPeriod, 128 << 20, 99, none, ""}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

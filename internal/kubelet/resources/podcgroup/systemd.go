@@ -161,8 +161,11 @@ func boundProperties(unified bool, memory, pids int64) properties {
 func podProperties(unified bool, l limits) properties {
 	p := boundProperties(unified, l.memory, l.pids)
 	maps.Copy(p, weightProperties(unified, cpuShares(l.milliCPU)))
-	if unified && l.noSwap {
+	switch l.swap {
+	case noSwap:
 		p["MemorySwapMax"] = 0
+	case unlimitedSwap:
+		p["MemorySwapMax"] = orInfinity(0)
 	}
 	// systemd preserves only whole percents of a CPU across a reload. Round up, because cgroup v1
 	// rejects a pod quota below that of its containers.

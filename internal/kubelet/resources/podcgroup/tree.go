@@ -230,8 +230,8 @@ func (t tree) setPeriodV1(group string, period int64) error {
 }
 
 func (t tree) setV2(group string, l limits) error {
-	if l.noSwap {
-		if err := t.write("", group, "memory.swap.max", "0"); err != nil {
+	if l.swap != "" {
+		if err := t.write("", group, "memory.swap.max", string(l.swap)); err != nil {
 			return err
 		}
 	}
