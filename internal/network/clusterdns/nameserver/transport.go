@@ -15,9 +15,9 @@ import (
 const (
 	// maxForwards and maxConnections bound the server's memory. Queries for
 	// cluster names do not count against maxForwards, so they are answered even
-	// while the upstream resolvers are unreachable.
-	maxForwards    = 128
-	maxConnections = 64
+	// while the upstream resolvers are unreachable. One client gets at most half of each; see slotPool.
+	maxForwards    = 256
+	maxConnections = 128
 	// idleTimeout is how long a TCP client may take to send a query.
 	idleTimeout = 5 * time.Second
 	// udpSize is the largest UDP message that the server reads or writes.
@@ -30,7 +30,7 @@ func (s *Server) serveUDP(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	inFlight := context.WithoutCancel(ctx)
-	slots := make(chan struct{}, maxForwards)
+	slots := newSlotPool(maxForwards)
 	buf := make([]byte, udpSize)
 	for {
 		n, client, err := s.udp.ReadFromUDPAddrPort(buf)
@@ -45,17 +45,16 @@ func (s *Server) serveUDP(ctx context.Context) error {
 			s.respondUDP(e, client)
 			continue
 		}
-		select {
-		case slots <- struct{}{}:
-			wg.Go(func() {
-				defer func() { <-slots }()
-				s.resolver.finish(inFlight, e)
-				s.respondUDP(e, client)
-			})
-		default:
+		if !slots.acquire(client.Addr()) {
 			e.fail()
 			s.respondUDP(e, client)
+			continue
 		}
+		wg.Go(func() {
+			defer slots.release(client.Addr())
+			s.resolver.finish(inFlight, e)
+			s.respondUDP(e, client)
+		})
 	}
 }
 
@@ -65,36 +64,33 @@ func (s *Server) respondUDP(e *exchange, client netip.AddrPort) {
 	}
 }
 
+// serveTCP closes a connection for which there is no slot. In the listener's queue, that connection would delay
+// those of other clients.
 func (s *Server) serveTCP(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := make(chan struct{}, maxConnections)
+	slots := newSlotPool(maxConnections)
 	for {
-		select {
-		case slots <- struct{}{}:
-		case <-ctx.Done():
-			return nil
-		}
 		conn, err := s.tcp.Accept()
 		if err != nil {
 			return fmt.Errorf("TCP socket: %w", err)
 		}
+		client := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+		if !s.cfg.PodSubnet.Contains(client) || !slots.acquire(client) {
+			_ = conn.Close() // nothing was written
+			continue
+		}
 		wg.Go(func() {
-			defer func() { <-slots }()
 			defer conn.Close()
-			s.serveConn(ctx, conn)
+			defer slots.release(client)
+			s.serveConn(ctx, conn, client)
 		})
 	}
 }
 
 // serveConn answers the queries of one connection. It answers the first even
 // after ctx is done, because a client does not expect a new connection to close.
-func (s *Server) serveConn(ctx context.Context, conn net.Conn) {
-	client := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-	if !s.cfg.PodSubnet.Contains(client) {
-		return
-	}
-
+func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr) {
 	for {
 		if conn.SetReadDeadline(time.Now().Add(idleTimeout)) != nil {
 			return
