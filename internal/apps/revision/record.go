@@ -36,6 +36,7 @@ package revision
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -377,11 +378,34 @@ func (r *Record) note(outcome State) {
 	r.History = append(r.History, entry)
 	slices.SortFunc(r.History, func(a, b *Revision) int { return a.Number - b.Number })
 	if len(r.History) > historyLength {
-		oldest := slices.IndexFunc(r.History, func(old *Revision) bool {
-			return old != entry && (r.Fallback == nil || old.Number != r.Fallback.Number)
-		})
-		r.History = slices.Delete(r.History, oldest, oldest+1)
+		i := r.mostDispensable()
+		r.History = slices.Delete(r.History, i, i+1)
 	}
+}
+
+// mostDispensable returns the index of the entry that leaves a full history: a repetition if there is one, or else the
+// oldest entry. So "kubectl rollout restart", which a limited user can run, does not push out the owner's revisions.
+func (r *Record) mostDispensable() int {
+	isInUse := func(entry *Revision) bool {
+		return entry.Number == r.Active.Number || (r.Fallback != nil && entry.Number == r.Fallback.Number)
+	}
+	// The newest entry stays, because the next number follows from it.
+	for i, entry := range r.History[:len(r.History)-1] {
+		if !isInUse(entry) && entry.Number != r.Active.Previous && r.isRepetition(i) {
+			return i
+		}
+	}
+	return slices.IndexFunc(r.History, func(entry *Revision) bool { return !isInUse(entry) })
+}
+
+// isRepetition reports whether an entry of the history has changed no file, and an earlier entry has its files, images
+// and outcome.
+func (r *Record) isRepetition(i int) bool {
+	entry := r.History[i]
+	digest := entry.Digest()
+	return i > 0 && r.History[i-1].Digest() == digest && slices.ContainsFunc(r.History[:i], func(earlier *Revision) bool {
+		return earlier.Outcome == entry.Outcome && maps.EqualFunc(earlier.Pins, entry.Pins, maps.Equal) && earlier.Digest() == digest
+	})
 }
 
 // Numbered returns a revision of the history, or nil.

@@ -47,6 +47,41 @@ func TestHistoryRetainsTheLastGoodRevision(t *testing.T) {
 	}
 }
 
+func TestRestartsDoNotPushOutEdits(t *testing.T) {
+	for name, test := range map[string]struct {
+		isAccepted, movesTag bool
+		want                 []int
+	}{
+		"each restart is good":         {isAccepted: true, want: []int{1, 2, 3, 17, 18, 19, 20, 21, 22, 23}},
+		"each replaces the one before": {want: []int{1, 2, 3, 4, 18, 19, 20, 21, 22, 23}},
+		"new images are new versions":  {isAccepted: true, movesTag: true, want: []int{14, 15, 16, 17, 18, 19, 20, 21, 22, 23}},
+	} {
+		var r Record
+		for version := range 3 {
+			r.Apply(revisionOf(version, 0), nil, time.Time{})
+			r.Accept()
+		}
+		tag := 0
+		for range 2 * historyLength {
+			if test.movesTag {
+				tag++
+			}
+			r.Apply(revisionOf(2, tag), &rollout.Trial{}, time.Time{})
+			if test.isAccepted {
+				r.Accept()
+			}
+		}
+
+		var got []int
+		for _, entry := range r.History {
+			got = append(got, entry.Number)
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: got the revisions %v, want %v", name, got, test.want)
+		}
+	}
+}
+
 // The records of 0.5.0 do not say which revision another has replaced.
 func TestTargetWithoutPrevious(t *testing.T) {
 	var r Record

@@ -2,12 +2,14 @@ package rollout
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -71,7 +73,28 @@ func (e Edit) InTheWay() []manifest.Document {
 	remaining := slices.Concat(e.After, slices.DeleteFunc(e.Removed(), mayInterfere))
 	return slices.DeleteFunc(e.Removed(), func(d manifest.Document) bool {
 		isCutOff := IsLongRunning(d.Key) && hasService(d, e.Before) && !hasService(d, remaining)
-		return !mayInterfere(d) && !isCutOff
+		return !mayInterfere(d) && !isCutOff && !grantsOnlyOthers(d, e.Before)
+	})
+}
+
+// grantsOnlyOthers reports whether d is a role binding that no workload among docs needs. Its removal does not wait for
+// a trial, which the user who loses the role may be able to prolong.
+func grantsOnlyOthers(d manifest.Document, docs []manifest.Document) bool {
+	var subjects []rbacv1.Subject
+	switch binding := d.Object.(type) {
+	case *rbacv1.RoleBinding:
+		subjects = binding.Subjects
+	case *rbacv1.ClusterRoleBinding:
+		subjects = binding.Subjects
+	default:
+		return false
+	}
+	return !slices.ContainsFunc(docs, func(other manifest.Document) bool {
+		pod, _ := other.Pod()
+		return pod != nil && slices.ContainsFunc(subjects, func(s rbacv1.Subject) bool {
+			isInNamespace := cmp.Or(s.Namespace, d.Key.Namespace) == other.Key.Namespace
+			return s.Kind == rbacv1.ServiceAccountKind && isInNamespace && s.Name == cmp.Or(pod.Spec.ServiceAccountName, "default")
+		})
 	})
 }
 

@@ -125,3 +125,20 @@ func TestRemovedWorkloadStaysWhileAServiceLeadsToIt(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovedBindingStaysOnlyForTheApplicationsPods(t *testing.T) {
+	const binding = "{apiVersion: rbac.authorization.k8s.io/v1, kind: %s, metadata: {name: b}, roleRef: {kind: ClusterRole, name: edit}, subjects: [%s]}"
+	for _, kind := range []string{"RoleBinding", "ClusterRoleBinding"} {
+		for subject, wantStay := range map[string]bool{
+			"{kind: ServiceAccount, namespace: default, name: default}": true,
+			"{kind: ServiceAccount, namespace: default, name: ann}":     false,
+			"{kind: ServiceAccount, namespace: other, name: default}":   false,
+			"{kind: User, name: default}":                               false,
+		} {
+			e := Edit{Before: parse(t, web("web:1", "", ""), fmt.Sprintf(binding, kind, subject)), After: parse(t, web("web:2", "", ""))}
+			if stays := len(e.InTheWay()) == 0; stays != wantStay {
+				t.Errorf("the %s of %s stays: got %t, want %t", kind, subject, stays, wantStay)
+			}
+		}
+	}
+}
