@@ -92,15 +92,15 @@ func (s contentStore) abortIngest(ctx context.Context, ref string) error {
 	return nil
 }
 
-// abortIngests discards the incomplete blobs of a lease.
-func (s contentStore) abortIngests(ctx context.Context, lease string) error {
+// abortIngests discards those incomplete blobs of a lease that match.
+func (s contentStore) abortIngests(ctx context.Context, lease string, matches func(ref string) bool) error {
 	resources, err := s.resources(ctx, lease)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, resource := range resources {
-		if resource.kind == "ingests" {
+		if resource.kind == "ingests" && matches(resource.id) {
 			errs = append(errs, s.abortIngest(ctx, resource.id))
 		}
 	}

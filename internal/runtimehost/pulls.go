@@ -218,7 +218,7 @@ func isRangeRejected(pullErr error) bool {
 func (h *Host) discardPartialLayers(ctx context.Context, store contentStore, p *pull) bool {
 	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
 	defer cancel()
-	err := store.abortIngests(ctx, p.lease)
+	err := store.abortIngests(ctx, p.lease, func(string) bool { return true })
 	if err != nil {
 		h.cfg.Log.Warn("cannot discard the layers that the registry does not resume", "image", p.image, "err", err)
 	}
@@ -291,7 +291,8 @@ func (h *Host) endPull(ctx context.Context, store contentStore, p *pull, pullErr
 		return err
 	}
 	if match := failedCommit.FindStringSubmatch(pullErr.Error()); match != nil {
-		return store.abortIngest(ctx, match[1])
+		// The error may quote the registry, which could name the ingest of another pull.
+		return store.abortIngests(ctx, p.lease, func(ref string) bool { return ref == match[1] })
 	}
 	return nil
 }

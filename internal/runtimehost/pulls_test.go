@@ -1,12 +1,18 @@
 package runtimehost
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 func TestRate(t *testing.T) {
@@ -85,6 +91,37 @@ func TestResume(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// fakeIngests is a containerd in which each lease has the ingests layer-a and layer-b.
+type fakeIngests struct {
+	grpc.ClientConnInterface
+	aborted []string
+}
+
+func (f *fakeIngests) Invoke(_ context.Context, method string, request, response any, _ ...grpc.CallOption) error {
+	switch method {
+	case leasesService + "ListResources":
+		var list []byte
+		for _, ref := range []string{"layer-a", "layer-b"} {
+			resource := stringsMessage(ref, "ingests").ProtoReflect().GetUnknown()
+			list = append(list, stringsMessage(string(resource)).ProtoReflect().GetUnknown()...)
+		}
+		response.(*emptypb.Empty).ProtoReflect().SetUnknown(list)
+	case contentService + "Abort":
+		f.aborted = append(f.aborted, stringField(request.(*emptypb.Empty).ProtoReflect().GetUnknown(), 1))
+	}
+	return nil
+}
+
+func TestFailedPullDiscardsOnlyItsOwnLayer(t *testing.T) {
+	for ref, want := range map[string][]string{"layer-a": {"layer-a"}, "layer-of-another-pull": nil} {
+		h, containerd := &Host{hungLimit: time.Minute}, &fakeIngests{}
+		err := h.endPull(t.Context(), contentStore{containerd}, &pull{}, fmt.Errorf("failed commit on ref %q: unexpected commit digest", ref))
+		if err != nil || !slices.Equal(containerd.aborted, want) {
+			t.Errorf("%s: got %v after aborting %q, want to abort %q", ref, err, containerd.aborted, want)
+		}
 	}
 }
 

@@ -183,7 +183,7 @@ func FuzzParseFailure(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	const line = `level=info msg="trying next host" error="failed to do request: Head \"https://a/v2\": dial tcp 10.0.0.1:443: i/o timeout" host=a url="https://a/v2/library/app/manifests/latest"`
+	const line = `level=info msg="trying next host" error="failed to do request: Head \"https://a/v2\": dial tcp 10.0.0.1:443: i/o timeout" host=a url="https://a/v2/library/app/manifests/latest?ns=docker.io"`
 	if host, cause := parseFailure(line, image); host != "a" || cause != "i/o timeout" {
 		f.Errorf("got %q, %q", host, cause)
 	}

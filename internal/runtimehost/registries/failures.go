@@ -3,6 +3,7 @@ package registries
 import (
 	"cmp"
 	"io"
+	"net/url"
 	"os"
 	"regexp"
 	"strconv"
@@ -93,11 +94,29 @@ func parseFailure(line string, image reference.Named) (host, cause string) {
 	}
 	message, response, _ := strings.Cut(fields["msg"], " after status: ")
 	isFailure := message == "trying next host" || message == "fetch failed"
-	isAboutImage := strings.Contains(fields["url"], "/"+reference.Path(image)+"/manifests/")
-	if !isFailure || !isAboutImage {
+	if !isFailure || !isManifestOf(image, fields["url"]) {
 		return "", ""
 	}
 	return fields["host"], cmp.Or(response, verbiage.ReplaceAllString(fields["error"], ""))
+}
+
+// isManifestOf reports whether containerd requests a URL to resolve image. The log also has the lines of concurrent
+// pulls, perhaps of the same path from a limited user's registry, whose text must not count for this pull.
+func isManifestOf(image reference.Named, rawURL string) bool {
+	u, err := url.Parse(rawURL)
+	if err != nil {
+		return false
+	}
+	var version string
+	switch image := image.(type) {
+	case reference.Digested:
+		version = image.Digest().String()
+	case reference.Tagged:
+		version = image.Tag()
+	}
+	// A request to a mirror names the registry in its query, because one mirror may serve several registries.
+	registry := cmp.Or(u.Query().Get("ns"), u.Host)
+	return sameHost(registry, reference.Domain(image)) && strings.HasSuffix(u.Path, "/"+reference.Path(image)+"/manifests/"+version)
 }
 
 // withRemedy adds the setting that corrects the error of a pull, if there is one.
