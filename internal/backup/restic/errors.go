@@ -34,6 +34,8 @@ type Error struct {
 
 	// exitCode is 0 if restic was killed.
 	exitCode int
+	// last is the message with which restic has exited. Unlike the earlier messages, it begins with restic's own words.
+	last string
 }
 
 func (e *Error) Error() string {
@@ -91,6 +93,19 @@ func CorruptFile(err error) (kind, prefix string) {
 		}
 	}
 	return "", ""
+}
+
+// IsUnknownBlob reports whether a restore has failed because the repository's index is missing some data.
+func IsUnknownBlob(err error) bool { return exitedWith(err, "Unknown blob ") }
+
+// IsTarFailure reports whether a dump has failed to write a file's header, for example because tar cannot
+// represent the name of an extended attribute. That says nothing about the repository.
+func IsTarFailure(err error) bool { return exitedWith(err, "cannot dump file: writing header for ") }
+
+// exitedWith matches only the beginning of restic's last message, because any other text may be the name of a file.
+func exitedWith(err error, prefix string) bool {
+	failure, ok := errors.AsType[*Error](err)
+	return ok && strings.HasPrefix(failure.last, prefix)
 }
 
 // messages collects what restic writes to standard error, and ends a call that cannot succeed.
@@ -216,5 +231,5 @@ func (m *messages) failure(exit *exec.ExitError) *Error {
 	if !isKnown {
 		cause = causeOf(message)
 	}
-	return &Error{Cause: cause, Message: message, exitCode: exit.ExitCode()}
+	return &Error{Cause: cause, Message: message, exitCode: exit.ExitCode(), last: m.recent[len(m.recent)-1]}
 }

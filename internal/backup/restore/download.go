@@ -172,7 +172,7 @@ func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress 
 	if unreadable, ok := errors.AsType[*restic.UnreadableError](err); ok {
 		return s.salvage(claim, dir, unreadable)
 	}
-	if err != nil && strings.Contains(err.Error(), "Unknown blob") {
+	if restic.IsUnknownBlob(err) {
 		s.noteDamage(claim, err)
 		return fmt.Errorf(`%w: the repository has lost data: run restic's "repair snapshots --forget", and then restore with --partial`, err)
 	}

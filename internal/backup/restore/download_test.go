@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
@@ -68,6 +69,33 @@ func TestRepairedSnapshotIsIncomplete(t *testing.T) {
 	err := h.overwrite(db)
 	h.WantNote(present, db)
 	backuphost.WantError(t, err, `"restic repair snapshots" has cut`)
+}
+
+func TestMissingDataIsDamage(t *testing.T) {
+	h := newDamagedHost(t)
+	testkit.Must(t, os.Remove(h.LargestPack()))
+	h.Restic("repair", "index")
+	backuphost.WantError(t, h.overwrite(db), "the repository has lost data")
+	if h.Status().Check.Failure.Message == "" {
+		t.Error("the damage is not recorded")
+	}
+}
+
+func TestNamesInAVolumeAreNoDamage(t *testing.T) {
+	h := newHost(t)
+	testkit.Must(t, unix.Setxattr(h.NoteFile(db), "trusted.a=b", []byte("1"), 0))
+	h.backUpToRepository()
+	wantNoDamage := func(err error, want string) {
+		t.Helper()
+		backuphost.WantError(t, err, want)
+		if failure := h.Status().Check.Failure.Message; failure != "" {
+			t.Errorf("the repository counts as damaged: %s", failure)
+		}
+	}
+	wantNoDamage(h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, DryRun: true}, db), "writing header")
+
+	h.FailRestic("restore*", 1, "Fatal: open /Unknown blob 1: input/output error")
+	wantNoDamage(h.overwrite(db), "input/output error")
 }
 
 func TestMarkDamaged(t *testing.T) {

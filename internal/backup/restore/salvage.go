@@ -94,7 +94,7 @@ func (s *remoteSource) checkUnrepaired(ctx context.Context, part *archive.Part) 
 // dump writes a part to w, up to its first damage.
 func (s *remoteSource) dump(ctx context.Context, part *archive.Part, w io.Writer) error {
 	err := s.restic.Dump(ctx, part.ResticSnapshot, part.Path(), w)
-	if failure, ok := errors.AsType[*restic.Error](err); ok && failure.Cause == nil {
+	if failure, ok := errors.AsType[*restic.Error](err); ok && failure.Cause == nil && !restic.IsTarFailure(err) {
 		s.noteDamage(part.Name, err)
 		return s.accept(part, err)
 	}
