@@ -135,7 +135,7 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 	s.awaitHeartbeats(cfg)
-	s.identifyWriters(cfg)
+	s.identifyRequesters(cfg)
 	if err := s.configureAdmission(cfg, a); err != nil {
 		return err
 	}

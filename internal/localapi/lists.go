@@ -19,17 +19,18 @@ const (
 )
 
 // A listLimiter bounds the memory of lists without a limit, which are decoded in full before they are
-// sent. It reads them in pages, and serves one large list at a time. Upstream instead relies on its watch
-// cache, whose objects all lists share, and on priority and fairness.
+// sent. It reads them in pages, and serves one large list at a time to this process, and one to all other
+// clients. Upstream instead relies on its watch cache, whose objects all lists share, and on priority and fairness.
 type listLimiter struct {
 	kubernetes.Interface
 
-	// largeListToken contains a token while a large list is served.
-	largeListToken chan struct{}
+	// ownToken contains a token while a large list is served to this process, and sharedToken while one is served to
+	// another client. So a client that reads slowly does not delay the node.
+	ownToken, sharedToken chan struct{}
 }
 
 func newListLimiter(store kubernetes.Interface) listLimiter {
-	return listLimiter{store, make(chan struct{}, 1)}
+	return listLimiter{store, make(chan struct{}, 1), make(chan struct{}, 1)}
 }
 
 // List returns at most a page. Upstream's storage sees from the response's count that more objects remain,
@@ -67,11 +68,15 @@ func isLargeList(first kubernetes.ListResponse) bool {
 	return size/read*first.Count >= largeListBytes
 }
 
-// awaitTurn takes the token until ctx is done. After largeListTimeout it continues without the token.
+// awaitTurn takes the requester's token until ctx is done. After largeListTimeout it continues without the token.
 func (l listLimiter) awaitTurn(ctx context.Context) error {
+	token := l.sharedToken
+	if ctx.Value(ownRequestKey{}) != nil {
+		token = l.ownToken
+	}
 	select {
-	case l.largeListToken <- struct{}{}:
-		context.AfterFunc(ctx, func() { <-l.largeListToken })
+	case token <- struct{}{}:
+		context.AfterFunc(ctx, func() { <-token })
 	case <-time.After(largeListTimeout):
 	case <-ctx.Done():
 		return ctx.Err()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +15,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	genericapiserver "k8s.io/apiserver/pkg/server"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -55,7 +60,8 @@ func testLargeLists(t *testing.T, s *Server) {
 	if err := lists.Wait(); err != nil {
 		t.Error(err)
 	}
-	testkit.Until(t, "the return of the token", func() bool { return len(s.api.Load().storages.lists.largeListToken) == 0 })
+	limiter := s.api.Load().storages.lists
+	testkit.Until(t, "the return of the tokens", func() bool { return len(limiter.ownToken)+len(limiter.sharedToken) == 0 })
 }
 
 func TestLargeListsTakeTurns(t *testing.T) {
@@ -81,6 +87,28 @@ func TestLargeListsTakeTurns(t *testing.T) {
 		} {
 			if got, err := wait(step.duration); got != step.want || !errors.Is(err, step.wantErr) {
 				t.Errorf("%s: got %v after %v, want %v after %v", step.name, err, got, step.wantErr, step.want)
+			}
+		}
+	})
+}
+
+func TestSlowClientDelaysNoListOfTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newListLimiter(nil)
+		cfg := &genericapiserver.Config{BuildHandlerChainFunc: func(next http.Handler, _ *genericapiserver.Config) http.Handler { return next }}
+		(&Server{dialed: newClientConns()}).identifyRequesters(cfg)
+		// No request ends before the test does.
+		list := cfg.BuildHandlerChainFunc(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { testkit.Must(t, l.awaitTurn(r.Context())) }), cfg)
+
+		ann, controller := &user.DefaultInfo{Name: "ann"}, componentUser{&user.DefaultInfo{Name: "controller"}}
+		for i, step := range []struct {
+			requester user.Info
+			want      time.Duration
+		}{{ann, 0}, {controller, 0}, {ann, largeListTimeout}, {controller, largeListTimeout}} {
+			began := time.Now()
+			list.ServeHTTP(nil, httptest.NewRequestWithContext(request.WithUser(t.Context(), step.requester), http.MethodGet, "/", nil))
+			if got := time.Since(began); got != step.want {
+				t.Errorf("list %d, of %s, waited %v, want %v", i, step.requester.GetName(), got, step.want)
 			}
 		}
 	})

@@ -85,14 +85,20 @@ func (s *Server) HeavyWrites() *health.Problem {
 	}
 }
 
-// identifyWriters lets the storage tell whose request it serves.
-func (s *Server) identifyWriters(cfg *genericapiserver.Config) {
+// ownRequestKey marks the context of a request from a component of this process.
+type ownRequestKey struct{}
+
+// identifyRequesters lets the storage tell whose request it serves.
+func (s *Server) identifyRequesters(cfg *genericapiserver.Config) {
 	buildChain := cfg.BuildHandlerChainFunc
 	cfg.BuildHandlerChainFunc = func(next http.Handler, cfg *genericapiserver.Config) http.Handler {
 		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			requester, _ := request.UserFrom(r.Context())
 			info, _ := request.RequestInfoFrom(r.Context())
-			if r.Method != http.MethodGet && requester != nil && info != nil && !s.isOwnRequest(r) {
+			switch {
+			case s.isOwnRequest(r):
+				r = r.WithContext(context.WithValue(r.Context(), ownRequestKey{}, true))
+			case r.Method != http.MethodGet && requester != nil && info != nil:
 				r = r.WithContext(context.WithValue(r.Context(), writerKey{}, writer{requester.GetName(), info.Resource}))
 			}
 			next.ServeHTTP(w, r)
