@@ -10,12 +10,17 @@ import (
 // lookupTimeout bounds LookupLocal, whose caller falls back to the host's resolvers.
 const lookupTimeout = 5 * time.Second
 
-// LookupLocal returns the addresses of a Service or of a name in the DNS settings, as a pod in the
-// namespace would resolve it. It returns none for any other name, and if s is nil.
-func (s *Services) LookupLocal(ctx context.Context, namespace, host string) []netip.Addr {
+// LookupLocal returns the addresses of a name in the DNS settings, or of a Service's name that ends in .svc or
+// in the cluster domain. It returns none for any other name, and if s is nil.
+func (s *Services) LookupLocal(ctx context.Context, host string) []netip.Addr {
 	if s == nil {
 		return nil
 	}
+	name := s.cfg.Node.DNS.LocalName(host)
+	if name == "" {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	server := net.JoinHostPort(s.cfg.Instance.Gateway().String(), "53")
@@ -25,10 +30,9 @@ func (s *Services) LookupLocal(ctx context.Context, namespace, host string) []ne
 			return (&net.Dialer{}).DialContext(ctx, network, server)
 		},
 	}
-	for _, name := range s.cfg.Node.DNS.LocalNames(namespace, host) {
-		if addresses, err := resolver.LookupNetIP(ctx, "ip", name); err == nil {
-			return addresses
-		}
+	addresses, err := resolver.LookupNetIP(ctx, "ip", name)
+	if err != nil {
+		return nil
 	}
-	return nil
+	return addresses
 }

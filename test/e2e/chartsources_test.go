@@ -32,12 +32,10 @@ func TestChartSources(t *testing.T) {
 			}
 			repository.ServeHTTP(w, req)
 		})).Start()
-		n.kubectlIn(`apiVersion: v1
-kind: Service
-metadata: {name: charts}
-spec: {ports: [{port: 8080}]}
----
-apiVersion: discovery.k8s.io/v1
+		// A short name means only a Service that a file or a chart defines.
+		n.write("charts.yaml", "{apiVersion: v1, kind: Service, metadata: {name: charts}, spec: {ports: [{port: 8080}]}}")
+		n.awaitOutput("kubectl get services", "charts")
+		n.kubectlIn(`apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {name: charts, labels: {kubernetes.io/service-name: charts}}
 addressType: IPv4

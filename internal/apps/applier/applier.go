@@ -209,6 +209,12 @@ func (a *Applier) Update(desired Desired) {
 	}
 }
 
+// Defines reports whether the desired state has a document with a key. It is safe for concurrent use.
+func (a *Applier) Defines(key manifest.Key) bool {
+	desired := a.desired.Load()
+	return desired != nil && slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })
+}
+
 // Run reconciles from the first Update until ctx is done, and then returns nil.
 // It fails if the state file was written by a newer release.
 func (a *Applier) Run(ctx context.Context) error {

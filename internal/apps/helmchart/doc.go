@@ -42,7 +42,7 @@
 //	plan.go                  the next step for a release, a pure function
 //	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
 //	queue.go, chartname.go   the steps that wait for other releases
-//	operation.go             a step; fetch.go, values.go: its inputs; hooks.go: what its hooks leave
+//	operation.go             a step; fetch.go, lookup.go, values.go: its inputs; hooks.go: what its hooks leave
 //	deploy.go                installations, upgrades and rollbacks
 //	removal.go               removals, and the return of a document
 //	takeover.go              objects that a rollback retains

@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/netip"
 	"net/url"
 	"sync"
 	"time"
@@ -20,21 +19,14 @@ import (
 
 const dialTimeout = 30 * time.Second
 
-// A LocalLookup returns the addresses of a name that only the node's DNS server knows, as a pod in the
-// namespace would resolve it. It returns none for any other name.
-type LocalLookup func(ctx context.Context, namespace, host string) []netip.Addr
-
 // withLocalNames calls download. Helm uses the host's resolvers, so if the chart's source is a name that
 // only the node knows, the Helm commands in download connect through a tunnel.
 func (o *operation) withLocalNames(ctx context.Context, download func() error) error {
-	lookup := func(ctx context.Context, host string) []netip.Addr {
-		return o.cfg.LookupLocal(ctx, o.chart.namespace(), host)
-	}
 	source, err := url.Parse(cmp.Or(o.chart.spec.reference(), o.chart.spec.repository()))
-	if err != nil || len(lookup(ctx, source.Hostname())) == 0 {
+	if err != nil || len(o.lookup(ctx, source.Hostname())) == 0 {
 		return download()
 	}
-	return serveTunnel(ctx, lookup, o.cfg.Log, func(proxyURL string) error {
+	return serveTunnel(ctx, o.lookup, o.cfg.Log, func(proxyURL string) error {
 		o.httpProxy = proxyURL
 		defer func() { o.httpProxy = "" }()
 		return download()
@@ -44,7 +36,7 @@ func (o *operation) withLocalNames(ctx context.Context, download func() error) e
 // A tunnel is an HTTP proxy that resolves names with lookup first, and then with the host's resolvers.
 // TLS passes through it, so Helm still verifies the server's name.
 type tunnel struct {
-	lookup        func(ctx context.Context, host string) []netip.Addr
+	lookup        LocalLookup
 	authorization string
 	// plain forwards the requests that do not use TLS.
 	plain *httputil.ReverseProxy
@@ -52,7 +44,7 @@ type tunnel struct {
 
 // serveTunnel serves a tunnel on a loopback port for as long as use runs. The URL that use receives has
 // the only credentials for that port.
-func serveTunnel(ctx context.Context, lookup func(context.Context, string) []netip.Addr, log *slog.Logger, use func(proxyURL string) error) error {
+func serveTunnel(ctx context.Context, lookup LocalLookup, log *slog.Logger, use func(proxyURL string) error) error {
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return fmt.Errorf("listen for Helm: %w", err)

@@ -1,18 +1,19 @@
 package dnsconfig
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
-func TestLocalNames(t *testing.T) {
+func TestLocalName(t *testing.T) {
 	s := Settings{
 		Hosts:        map[string]Addresses{"NAS.home.arpa": {"192.0.2.1"}},
 		Rewrites:     map[string]string{"*.example.com": "traefik.kube-system"},
 		ForwardZones: map[string]Addresses{"corp.example": {"192.0.2.53"}, ".": {"192.0.2.54"}},
 	}
 	for host, want := range map[string]string{
-		"charts":                     "charts.shop.svc.cluster.local. charts.svc.cluster.local. charts.cluster.local.",
+		"charts":                     "",
+		"charts.shop":                "",
+		"charts.example.dev":         "",
+		"charts.shop.svc":            "charts.shop.svc.cluster.local.",
+		"NAS.home.arpa":              "nas.home.arpa.",
 		"charts.a.svc.cluster.local": "charts.a.svc.cluster.local.",
 		"nas.home.arpa.":             "nas.home.arpa.",
 		"a.example.com.":             "a.example.com.",
@@ -21,7 +22,7 @@ func TestLocalNames(t *testing.T) {
 		"charts.example.org.":        "",
 		"192.0.2.1":                  "",
 	} {
-		if got := strings.Join(s.LocalNames("shop", host), " "); got != want {
+		if got := s.LocalName(host); got != want {
 			t.Errorf("%s: got %q, want %q", host, got, want)
 		}
 	}

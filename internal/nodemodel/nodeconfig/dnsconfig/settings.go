@@ -49,28 +49,24 @@ func (a *Addresses) UnmarshalJSON(data []byte) error {
 // IsSet reports whether s has any entry.
 func (s Settings) IsSet() bool { return len(s.Hosts)+len(s.Rewrites)+len(s.ForwardZones) > 0 }
 
-// LocalNames returns the absolute names that a pod in the namespace would query for host, in order,
-// except those that the server would forward to the host's resolvers.
-func (s Settings) LocalNames(namespace, host string) []string {
+// LocalName returns the absolute name that the node queries its DNS server for to reach host. It returns "" for
+// a name that belongs to the host's resolvers.
+//
+// Unlike a pod, the node uses no search path. Otherwise whoever can create Services could answer for other
+// names: in the namespace "lan", the Service "nas" would capture nas.lan.
+func (s Settings) LocalName(host string) string {
 	if _, err := netip.ParseAddr(host); err == nil {
-		return nil
+		return ""
 	}
-	name, isAbsolute := strings.CutSuffix(strings.ToLower(host), ".")
-	if strings.HasSuffix(name, "."+zonefile.Domain) {
-		return []string{name + "."}
+	name := strings.TrimSuffix(strings.ToLower(host), ".")
+	switch {
+	case s.covers(name + "."), strings.HasSuffix(name, "."+zonefile.Domain):
+		return name + "."
+	case strings.HasSuffix(name, ".svc"):
+		return name + "." + zonefile.Domain + "."
+	default:
+		return ""
 	}
-
-	var names []string
-	if !isAbsolute {
-		for _, domain := range []string{namespace + ".svc." + zonefile.Domain, "svc." + zonefile.Domain, zonefile.Domain} {
-			names = append(names, name+"."+domain+".")
-		}
-	}
-
-	if s.covers(name + ".") {
-		names = append(names, name+".")
-	}
-	return names
 }
 
 // WithDefaultHost returns s with a further host, unless s already applies to its name or the name cannot be a host.
