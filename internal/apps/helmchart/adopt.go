@@ -46,7 +46,8 @@ func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 			return cause
 		}
 		object := printed.foreign
-		if adopted[object] {
+		// Helm's error may quote the text of any user, so the guard must confirm the object.
+		if adopted[object] || !o.guard.stoppedAt(object) {
 			return cause
 		}
 		isAdopted, err := o.adopt(ctx, object)

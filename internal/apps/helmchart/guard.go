@@ -69,6 +69,8 @@ type guard struct {
 	// foreign contains the existing objects that an upgrade is about to take over. It maps the path of
 	// each object to the release that owns it, which is zero if there is none.
 	foreign sync.Map
+	// lastRead is the existing object that Helm has read last while it decides which objects it adopts.
+	lastRead atomic.Pointer[health.Object]
 	// hasRevision is set once Helm has created its revision, and begun to change objects.
 	hasRevision atomic.Bool
 }
@@ -138,8 +140,10 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	}
 
 	var obj metav1.PartialObjectMetadata
-	if json.Unmarshal(body, &obj) == nil && obj.DeletionTimestamp != nil {
-		object := health.Object{Kind: obj.Kind, Namespace: obj.Namespace, Name: obj.Name}
+	err = json.Unmarshal(body, &obj)
+	object := health.Object{Kind: obj.Kind, Namespace: obj.Namespace, Name: obj.Name}
+	g.lastRead.Store(&object)
+	if err == nil && obj.DeletionTimestamp != nil {
 		return statusResponse(apierrors.NewBadRequest(applier.TerminatingError(object.String()).Error()))
 	}
 
@@ -148,6 +152,12 @@ func (g *guard) get(req *http.Request, t target) (*http.Response, error) {
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil
+}
+
+// stoppedAt reports whether the command has ended at an existing object, as Helm does when it rejects that object.
+func (g *guard) stoppedAt(object health.Object) bool {
+	last := g.lastRead.Load()
+	return last != nil && *last == object && !g.hasRevision.Load()
 }
 
 // delete passes a deletion to the applier, which may retain the object. In both cases Helm no longer sees it.
