@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -33,10 +34,15 @@ func isHandedOver(obj *object) bool {
 	return metav1.HasAnnotation(obj.ObjectMeta, claimsAnnotation)
 }
 
-// ReleaseOf returns the Helm release that has created an object, or zero.
+// ReleaseOf returns the Helm release that an object's annotations name, or zero. Any user can write them, and
+// callers put the result into request paths and label selectors, so it is zero unless such a release can exist.
 func ReleaseOf(obj metav1.Object) types.NamespacedName {
 	annotations := obj.GetAnnotations()
-	return types.NamespacedName{Namespace: annotations[releaseNamespaceAnnotation], Name: annotations[releaseNameAnnotation]}
+	release := types.NamespacedName{Namespace: annotations[releaseNamespaceAnnotation], Name: annotations[releaseNameAnnotation]}
+	if release.Name == "" || len(validation.IsValidLabelValue(release.Name)) > 0 || len(validation.IsDNS1123Label(release.Namespace)) > 0 {
+		return types.NamespacedName{}
+	}
+	return release
 }
 
 // A HelmDeletion is Helm's request to delete an object of a release.

@@ -113,6 +113,9 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 
 // hasRevisions reports whether a release has trusted revisions. selector is appended to their label selector.
 func (s session) hasRevisions(ctx context.Context, release types.NamespacedName, selector string) (bool, error) {
+	if release.Name == "" {
+		return false, nil
+	}
 	secrets := s.metadata.Resource(s.resources[secretKind].gvr).Namespace(release.Namespace)
 	revisions, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: helmrecord.TrustedSelector + ",name=" + release.Name + selector})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -178,15 +179,27 @@ func (o *operation) repeatsInstallation() bool {
 	return o.step == stepInstall && (o.isRepeating || o.history.last().digest == o.values.digest)
 }
 
-// ownedSecrets returns the names of the Secrets that Helm has created for the release.
+// ownedSecrets returns the names of the Secrets that Helm has created for the release. Any Secret can have Helm's
+// annotations, so only the namespaces of the release count. Without a revision they are unknown, and every
+// namespace counts: the cost is a dry run, whereas a missed Secret would lose the password of retained data.
 func (o *operation) ownedSecrets(ctx context.Context) ([]types.NamespacedName, error) {
+	keys, err := o.installedKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	namespaces := sets.New(o.release.Namespace)
+	for _, key := range keys {
+		namespaces.Insert(key.Namespace)
+	}
+
 	list, err := o.secrets.List(ctx, metav1.ListOptions{LabelSelector: applier.HelmSelector})
 	if err != nil {
 		return nil, fmt.Errorf("list the Secrets of the release: %w", err)
 	}
 	var names []types.NamespacedName
 	for _, secret := range list.Items {
-		if applier.ReleaseOf(&secret) == o.release {
+		isInScope := len(o.history) == 0 || namespaces.Has(secret.Namespace)
+		if isInScope && applier.ReleaseOf(&secret) == o.release {
 			names = append(names, types.NamespacedName{Namespace: secret.Namespace, Name: secret.Name})
 		}
 	}

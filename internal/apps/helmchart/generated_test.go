@@ -1,10 +1,15 @@
 package helmchart
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestGeneratedValues(t *testing.T) {
@@ -78,6 +83,36 @@ func TestCopiedPassword(t *testing.T) {
 		r := rendering{secrets: secretValues{db: {"password": []byte("new"), "url": []byte(test.url)}}, rest: []byte(test.rest)}
 		if got := r.copies(secretValues{db: {"password": []byte("old")}}); got != test.want {
 			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
+}
+
+func TestOwnedSecretsAreInTheNamespacesOfTheRelease(t *testing.T) {
+	var secrets []*corev1.Secret
+	for _, namespace := range []string{"db", shop.Namespace, "tenant"} {
+		secrets = append(secrets, &corev1.Secret{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
+			ObjectMeta: memberOf(shop.Name, namespace, "password"),
+		})
+	}
+	deployed := revisionWith(t, shop.Name, statusDeployed, ownLabels, "{apiVersion: v1, kind: Secret, metadata: {name: password, namespace: db}}")
+
+	for name, c := range map[string]struct {
+		secrets []*corev1.Secret
+		want    []string
+	}{
+		"with a revision":    {append(slices.Clone(secrets), deployed), []string{"db", shop.Namespace}},
+		"without a revision": {secrets, []string{"db", shop.Namespace, "tenant"}},
+	} {
+		owned, err := newFixture(t, t.TempDir(), c.secrets...).operation(t).ownedSecrets(t.Context())
+		testkit.Must(t, err)
+		var got []string
+		for _, secret := range owned {
+			got = append(got, secret.Namespace)
+		}
+		slices.Sort(got)
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got Secrets in %v, want %v", name, got, c.want)
 		}
 	}
 }
