@@ -63,6 +63,9 @@ func (p *Policy) IsRestrictive() bool {
 	return false
 }
 
+// Level returns the level that is enforced in a namespace.
+func (p *Policy) Level(namespace string) api.Level { return p.level(namespace).Level }
+
 func (p *Policy) level(namespace string) api.LevelVersion {
 	level := api.LevelVersion{Level: api.LevelPrivileged, Version: api.LatestVersion()}
 	// A default level comes with this exemption, which even a label does not override.

@@ -38,6 +38,9 @@ func (p *planner) convert(e *entry) error {
 		if err != nil {
 			return err
 		}
+		if err := p.checkLevel(e, path); err != nil {
+			return err
+		}
 	}
 	cleanMetadata(e.exported)
 	if !p.isCustom(e.original) { // without the subresource, a custom resource's status is ordinary data
@@ -50,6 +53,7 @@ func (p *planner) convertKind(original, obj *object) error {
 	switch kindOf(obj) {
 	case kindNamespace:
 		delete(obj.Object, "spec")
+		p.labelLevel(obj)
 	case kindClusterRole:
 		if has(obj, "aggregationRule") { // A controller fills in the rules of an aggregated role.
 			delete(obj.Object, "rules")

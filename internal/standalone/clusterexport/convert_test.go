@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,7 +48,7 @@ func TestConvert(t *testing.T) {
 
 func TestForgedRevisionsAreOmitted(t *testing.T) {
 	revision := func(name, release, label string) string {
-		return "apiVersion: v1, kind: Secret, metadata: {name: " + name + ", namespace: shop, labels: {owner: helm, name: " + release + ", " + label + ": x}}"
+		return "apiVersion: v1, kind: Secret, type: " + helmSecretType + ", metadata: {name: " + name + ", namespace: shop, labels: {owner: helm, name: " + release + ", " + label + ": x}}"
 	}
 	plan := planOf(t, sourceOf(t, documents(
 		revision("forged", "web", helmrecord.UntrustedLabel),
@@ -59,6 +60,8 @@ func TestForgedRevisionsAreOmitted(t *testing.T) {
 		names = append(names, obj.GetName())
 	}
 	equal(t, "Secrets", names, []string{"owners", "users"})
+	untrusted := slices.DeleteFunc(notes(plan), func(line string) bool { return !strings.HasPrefix(line, topicUntrustedRelease.code) })
+	equal(t, "notes", untrusted, []string{"UntrustedHelmRelease: Helm release shop/other"})
 }
 
 func TestHelmRelease(t *testing.T) {

@@ -25,6 +25,9 @@ func (p *planner) convertRelease(secret *object) error {
 		p.noteText(topicBusyRelease, release+": "+status)
 	}
 	p.noteText(topicRelease, release)
+	if helmrecord.IsUntrusted(secret) {
+		p.noteText(topicUntrustedRelease, release)
+	}
 
 	stored, err := base64.StdEncoding.DecodeString(field(secret, "data", "release"))
 	if err == nil {

@@ -88,10 +88,15 @@ const (
 	stageAdmission
 	// stageClaimLimits has the LimitRanges that limit claims; see splitClaimLimits.
 	stageClaimLimits
+	// stageRejectedPods has the pods that violate the Pod Security level of their namespace, such as static pods,
+	// which are exempt on the node. apply.sh stops at them, so no other object follows them.
+	stageRejectedPods
 )
 
 func (s stage) String() string {
-	return [...]string{"definitions", "configuration", "volumes", "custom-resources", "workloads", "more-workloads", "admission", "claim-limits"}[s-1]
+	return [...]string{
+		"definitions", "configuration", "volumes", "custom-resources", "workloads", "more-workloads", "admission", "claim-limits", "rejected-pods",
+	}[s-1]
 }
 
 func (p *planner) stageOf(obj *object) stage {

@@ -33,10 +33,16 @@ func (p *planner) omits(obj *object) (bool, topic) {
 		return true, topic{}
 	case kind == kindPod && hasEnded(obj):
 		return true, topicEndedPod
+	case readsAsList(obj):
+		return true, topicListLike
 	default:
 		return false, topic{}
 	}
 }
+
+// readsAsList reports whether kubectl may take an object for a list, and apply its items with the owner's
+// permissions. A custom resource can have any field, and YAML's merge key can bring in the field "items".
+func readsAsList(obj *object) bool { return has(obj, "items") || has(obj, "<<") }
 
 func (p *planner) isBeingDeleted(obj *object) bool {
 	if isMirror(obj) { // its static pod keeps running
@@ -57,7 +63,7 @@ func (p *planner) isBuiltIn(obj *object) bool {
 	case kindNode:
 		return true
 	case kindNamespace: // The API server itself gives every namespace one label.
-		return isSystemNamespace(name) && len(obj.GetLabels()) <= 1 && len(obj.GetAnnotations()) == 0
+		return isSystemNamespace(name) && len(obj.GetLabels()) <= 1 && len(obj.GetAnnotations()) == 0 && !p.needsLevel(obj)
 	case kindServiceAccount:
 		// The default account of any other namespace is exported. Otherwise a pod there would be rejected
 		// until the cluster has created that account.

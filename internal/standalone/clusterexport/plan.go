@@ -6,8 +6,8 @@
 // [Export] runs these steps in order.
 //
 // [NewPlan] is pure. It omits what the cluster creates itself (omit.go), rewrites the rest
-// (convert.go, pods.go, volumes.go, helm.go), sorts it into files (files.go), and notes what has no
-// equivalent in a cluster (notes.go).
+// (convert.go, pods.go, volumes.go, helm.go, podsecurity.go), sorts it into files (files.go), and notes
+// what has no equivalent in a cluster (notes.go).
 //
 // No data is copied, so two APIs refer to each volume afterwards. Neither may erase the volume: the
 // exported PersistentVolumes name no provisioner and are retained, and package claimdata retains the
@@ -30,6 +30,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -81,6 +82,7 @@ type Plan struct {
 type planner struct {
 	Plan
 	source      Source
+	policy      *podsecurity.Policy
 	byUID       map[types.UID]*object // the source's objects
 	byID        map[string]*object    // the same objects, by idOf
 	customKinds sets.Set[string]
@@ -92,6 +94,10 @@ type planner struct {
 // NewPlan returns the export of a node whose host has the name nodeName in the cluster. It does not
 // modify source.
 func NewPlan(source Source, nodeName string) (*Plan, error) {
+	policy, err := policyOf(source)
+	if err != nil {
+		return nil, err
+	}
 	p := &planner{
 		Plan: Plan{
 			NodeName:    nodeName,
@@ -102,6 +108,7 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 			downCommand: source.DownCommand,
 		},
 		source: source,
+		policy: policy,
 		byUID:  map[types.UID]*object{},
 		byID:   map[string]*object{},
 

@@ -140,6 +140,10 @@ func TestOmit(t *testing.T) {
 			`apiVersion: v1, kind: Pod, metadata: {name: once, namespace: shop}, spec: {restartPolicy: Never}, status: {phase: Succeeded}`,
 			`apiVersion: batch/v1, kind: Job, metadata: {name: hook, namespace: shop, annotations: {helm.sh/hook: pre-install}}`,
 		}, notes: []string{"EndedPod: Pod shop/once"}},
+		"objects that kubectl would read as lists": {objects: []string{
+			`apiVersion: example.com/v1, kind: Widget, metadata: {name: list, namespace: shop}, items: [{` + rbac + `}]`,
+			`apiVersion: example.com/v1, kind: Widget, metadata: {name: merged, namespace: shop}, "<<": {items: [{` + rbac + `}]}`,
+		}, notes: []string{"ListLikeObject: Widget shop/list", "ListLikeObject: Widget shop/merged"}},
 		"accounts": {objects: []string{
 			`apiVersion: v1, kind: Namespace, metadata: {name: holdfast-accounts}`,
 			`apiVersion: v1, kind: ServiceAccount, metadata: {name: ann, namespace: holdfast-accounts}`,

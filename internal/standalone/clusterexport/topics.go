@@ -58,6 +58,14 @@ var (
 		"HostPath", "These workloads mount paths of the host, so they get a nodeSelector for it.",
 		"Remove the selector if the paths are equivalent on every node.",
 	}
+	topicPodSecurityLevel = topic{
+		"PodSecurityLevel", "These namespaces get the node's Pod Security level as a label. It also applies to pods that the cluster already has there.",
+		"Keep the label while a limited user's objects are in the namespace.",
+	}
+	topicRejectedPods = topic{
+		"RejectedPods", "These workloads violate the Pod Security level of their namespace, so the cluster rejects their pods. For a bare pod, apply.sh fails.",
+		"Fix or remove each in the exported file. Relax a namespace's label only if you trust all of its workloads.",
+	}
 	topicStartOrder = topic{
 		"StartOrder", "A cluster starts these pods without waiting for their dependencies.",
 		"Add an init container that waits, unless the application retries by itself.",
@@ -89,6 +97,10 @@ var (
 	topicRelease = topic{
 		"HelmRelease", "These releases retain their history and values. A cluster does not read HelmChart files.",
 		`Change them with "helm upgrade --reuse-values". It uses client-side apply; to switch, add "--server-side=true --force-conflicts" once.`,
+	}
+	topicUntrustedRelease = topic{
+		"UntrustedHelmRelease", "A limited user has written revisions of these releases. Helm acts on them with the permissions of whoever runs it.",
+		`Read each revision with "helm get all --revision" before you upgrade, roll back or uninstall such a release.`,
 	}
 )
 
@@ -129,6 +141,10 @@ var (
 	topicCustomStatus = topic{
 		"CustomResourceStatus", "Objects of these kinds have a status, which the cluster ignores if it is a subresource.",
 		"Most operators rebuild it. Check the migration guide of any that does not.",
+	}
+	topicListLike = topic{
+		"ListLikeObject", `These objects have a field "items" or "<<", and are not exported, because kubectl would apply the objects in that field instead.`,
+		"Check who has written them, and create them in the cluster with another client.",
 	}
 	topicMutatingWebhook = topic{
 		"MutatingWebhook", "These webhooks are registered last, so they do not see the first pods.",
