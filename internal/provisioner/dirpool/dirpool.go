@@ -39,7 +39,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 const (
@@ -274,29 +273,6 @@ func (p Pool) remove(name, to string) error {
 		return err
 	}
 	return p.rename(p.volume(name), to)
-}
-
-// CheckUnmounted returns an error that matches ErrMounted if this process can see a mount of a volume
-// or inside it, other than that of its image file.
-func (p Pool) CheckUnmounted(name string) error {
-	mounts, err := diskprobe.Mounts()
-	if err != nil {
-		return fmt.Errorf("read the mount table: %w", err)
-	}
-	// No other volume's path contains this text, because the name contains a UID.
-	data := "/" + name + "/" + dataDir + "/"
-	device := image(p.volume(name)).device()
-	for _, m := range mounts {
-		isOnImage := unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device
-		// The image file's own mount has the root "/". Any other root is that of a bind mount.
-		bindsImage := isOnImage && m.Root != "/"
-		bindsData := strings.Contains(m.Root+"/", data)
-		isInsideData := strings.Contains(m.Mountpoint+"/", data)
-		if bindsImage || bindsData || isInsideData {
-			return fmt.Errorf("%w at %s", ErrMounted, m.Mountpoint)
-		}
-	}
-	return nil
 }
 
 // Purge erases a volume in the purging directory, without a timeout. It does not follow links or
