@@ -86,7 +86,7 @@ func (p *Plan) notePoolErasures(demands []demand, expected map[diskID]int64) {
 		bytes := expected[d.disk.id]
 		if hasTrash && bytes > 0 && d.disk.available-bytes < reserve && !noted[d.disk.id] {
 			noted[d.disk.id] = true
-			d.change.noteTrashErasure(`to make room, the node will ERASE the oldest volumes that "holdfast disks" lists as trash on its disk`)
+			d.change.noteTrashErasure(`to make room, the node will ERASE volumes that "holdfast disks" lists as trash on its disk`)
 		}
 	}
 }

@@ -158,9 +158,16 @@ func mountedTrashes(e undolog.Entry) (trashes []fstrash.Trash) {
 	return trashes
 }
 
+// isNearlyFull reports whether the trash at dir, which is outside the pools, must be erased early. The trash of a pool
+// on the same disk is erased first, because any user can fill it with deleted claims.
 func (g *Gate) isNearlyFull(dir string) bool {
 	d, err := diskOf(dir)
-	return err == nil && (d.available < g.ownTrashReserve(d) || d.lacksInodes)
+	if err != nil || (d.available >= g.ownTrashReserve(d) && !d.lacksInodes) {
+		return false
+	}
+	reserve, hasTrash := g.trashReserve(d)
+	poolYields := hasTrash && (d.available < reserve || d.lacksInodes)
+	return !poolYields
 }
 
 // ownTrashReserve is trashReserve for a trash outside the pools. Only the node's own disk has an eviction threshold.

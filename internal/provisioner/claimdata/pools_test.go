@@ -139,3 +139,20 @@ func TestTrashReserve(t *testing.T) {
 		t.Errorf("got %v MiB, want a reserve on the disk of the trash alone", got)
 	}
 }
+
+func TestTrashOfAPoolYieldsFirst(t *testing.T) {
+	n := newTestNode(t)
+	smallDisk(t, n.path("disk"), "10m")
+	n.cfg.EvictionThreshold = nil
+	n.setClass(dirpool.Class{HostDir: n.path("disk/volumes")})
+	name := n.directory("db", oldFiles()).dirName()
+	testkit.Must(t, n.pool().Delete(name, name, 0))
+	testkit.WriteFile(t, n.path("disk/bulk"), string(make([]byte, 9900<<10)))
+	if New(n.cfg).isNearlyFull(n.path("disk")) {
+		t.Error("replaced data would be erased before the pool's trash")
+	}
+	testkit.Must(t, n.pool().Expire(name))
+	if !New(n.cfg).isNearlyFull(n.path("disk")) {
+		t.Error("replaced data would stay on a full disk")
+	}
+}

@@ -100,15 +100,8 @@ func (g *Gate) trashReserve(d disk) (reserve int64, hasTrash bool) {
 		return err != nil || other.id != d.id
 	})
 	entries, _ := g.entries(pools) // an unreadable pool has no trash to protect
-	var volumes []*dirpool.Volume
-	for _, e := range entries {
-		if e.deleted {
-			hasTrash = true
-		} else {
-			volumes = append(volumes, e.Volume)
-		}
-	}
-	return ondemand.TrashReserve(d.size, volumes, g.cfg.EvictionThreshold), hasTrash
+	hasTrash = slices.ContainsFunc(entries, func(e poolEntry) bool { return e.deleted })
+	return ondemand.TrashReserve(d.size, g.cfg.EvictionThreshold), hasTrash
 }
 
 // TrashReserve returns the bytes that a file in dir must leave free, including those that are reserved

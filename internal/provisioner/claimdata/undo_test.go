@@ -299,7 +299,7 @@ func TestErasureOfAPoolsTrashIsAnnounced(t *testing.T) {
 
 	testkit.Must(t, n.restore(a, Overwrite, v))
 	for name, target := range map[string]Target{"restore": a.targets(v)[0], "import": {Volume: v}} {
-		if notes := erasures(target); !strings.Contains(notes, "ERASE the oldest volumes") {
+		if notes := erasures(target); !strings.Contains(notes, "ERASE volumes") {
 			t.Errorf("the erasures of a second %s are %q", name, notes)
 		}
 	}

@@ -40,6 +40,8 @@ type Volume struct {
 	Reservation
 	// Age is how long a deleted volume is known to have been in the trash. See [Pool.SaveAge].
 	Age time.Duration
+	// Created is when the directory of a deleted volume was created, if its filesystem records that.
+	Created time.Time
 	// Err is the reason why the volume cannot be read. Other fields may then be unset.
 	Err error
 }
@@ -89,6 +91,7 @@ func (p Pool) Read() (Contents, error) {
 	for _, name := range deleted {
 		v := readVolume(p.deleted(name))
 		v.Age = readAge(p.deleted(name), v.Deleted)
+		v.Created = BirthTime(p.deleted(name))
 		c.Deleted[name] = v
 	}
 	return c, nil
@@ -164,4 +167,14 @@ func readFilesystem(dir string) (Filesystem, error) {
 		Inodes:     int64(disk.Files),
 		FreeInodes: int64(disk.Ffree),
 	}, nil
+}
+
+// BirthTime returns when a file was created, or the zero time if that is unknown.
+func BirthTime(path string) time.Time {
+	var stat unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &stat)
+	if err != nil || stat.Mask&unix.STATX_BTIME == 0 {
+		return time.Time{}
+	}
+	return time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec)).UTC()
 }

@@ -68,3 +68,13 @@ func TestDisplaceRenamesNothingInTheTrash(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletedVolumeHasItsTimeOfCreation(t *testing.T) {
+	p := Pool(t.TempDir())
+	create(t, p, mib, QuotaNever)
+	want := BirthTime(p.volume(name))
+	testkit.Must(t, p.Delete(name, name, time.Hour))
+	if got := read(t, p).Deleted[name].Created; !got.Equal(want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

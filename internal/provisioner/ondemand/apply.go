@@ -199,7 +199,7 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 		return errCapacity
 	}
 	if isImage {
-		if err := p.makeSpace(v.pool, pools, size); err != nil {
+		if err := p.makeSpace(v.pool, pools, v.claim.Namespace, size); err != nil {
 			return err
 		}
 	}
@@ -341,7 +341,7 @@ func (p *Provisioner) resize(in *pool, pools []*pool, name string, size int64) e
 		}
 	}
 	if dir.Limit == dirpool.ImageFile {
-		if err := p.makeSpace(in, pools, size-dir.Bytes); err != nil {
+		if err := p.makeSpace(in, pools, namespaceOf(dir), size-dir.Bytes); err != nil {
 			return err
 		}
 	}

@@ -10,8 +10,8 @@ func (p *Provisioner) reserveImages(pools []*pool) {
 			continue
 		}
 		for name, dir := range pool.Volumes {
-			// Taking the last free space would evict pods and erase the trash.
-			if dir.Holes == 0 || dir.Holes > p.spareBytes(pool, pools) {
+			// Taking the last free space would evict pods, erase the trash, and deny other volumes their sizes.
+			if dir.Holes == 0 || dir.Holes > min(p.spareBytes(pool), unpromisedBytes(pool, pools)) {
 				continue
 			}
 			if err := pool.Pool().Reserve(name); err != nil {
@@ -24,4 +24,15 @@ func (p *Provisioner) reserveImages(pools []*pool) {
 			}
 		}
 	}
+}
+
+// unpromisedBytes returns the free bytes of a pool's filesystem that no quota entitles a volume to.
+func unpromisedBytes(in *pool, pools []*pool) int64 {
+	free := in.Filesystem.Free
+	for _, other := range sameFilesystem(in, pools) {
+		for _, v := range other.Volumes {
+			free = max(0, free-unusedQuota(v))
+		}
+	}
+	return free
 }

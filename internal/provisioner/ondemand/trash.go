@@ -1,9 +1,9 @@
 package ondemand
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -71,8 +71,8 @@ func (p *Provisioner) expire(v *volume) error {
 	return nil
 }
 
-// relievePressure erases the oldest deleted volume of each filesystem that is short of space or
-// inodes. It reports whether that succeeded.
+// relievePressure erases one deleted volume of each filesystem that is short of space or inodes. Pods would
+// otherwise be evicted for the sake of deleted data. It reports whether that succeeded.
 func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 	ok = true
 	p.trashInUse = false
@@ -82,10 +82,10 @@ func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 		}
 		p.trashInUse = true
 		fs := pool.Filesystem
-		lacksSpace := p.spareBytes(pool, pools) < 0
+		lacksSpace := p.spareBytes(pool) < 0
 		lacksInodes := fs.FreeInodes < fs.Inodes/100*minFreeInodesPercent
 		if lacksSpace || lacksInodes {
-			if _, err := p.expireOldest(pool, pools); err != nil {
+			if _, err := p.expireOldest(pool, pools, firstToYield(trashOn(pool, pools))); err != nil {
 				p.cfg.Log.Warn("cannot erase a deleted directory volume", "dir", pool.HostDir, "err", err)
 				ok = false
 			}
@@ -94,37 +94,77 @@ func (p *Provisioner) relievePressure(pools []*pool) (ok bool) {
 	return ok
 }
 
-// spareBytes returns the free bytes of a pool's filesystem that neither the kubelet nor a volume needs.
-func (p *Provisioner) spareBytes(in *pool, pools []*pool) int64 {
-	var volumes []*dirpool.Volume
+// trashOn returns the deleted volumes on a pool's filesystem.
+func trashOn(in *pool, pools []*pool) (trash []*volume) {
 	for _, other := range sameFilesystem(in, pools) {
-		volumes = slices.AppendSeq(volumes, maps.Values(other.Volumes))
+		for name, dir := range other.Deleted {
+			trash = append(trash, &volume{name: dirpool.VolumeName(name), dirName: name, pool: other, dir: dir, deleted: true})
+		}
 	}
-	return in.Filesystem.Free - TrashReserve(in.Filesystem.Size, volumes, p.cfg.EvictionThreshold)
+	return trash
 }
 
-// TrashReserve returns the free bytes below which deleted volumes are erased early, on a filesystem
-// of that size with those volumes. evictionThreshold is as in Config, and may be nil.
-func TrashReserve(size int64, volumes []*dirpool.Volume, evictionThreshold func(size int64) int64) int64 {
+// splitByNamespace separates the deleted volumes of one namespace from the others.
+func splitByNamespace(trash []*volume, namespace string) (own, others []*volume) {
+	for _, v := range trash {
+		if namespaceOf(v.dir) == namespace {
+			own = append(own, v)
+		} else {
+			others = append(others, v)
+		}
+	}
+	return own, others
+}
+
+func namespaceOf(dir *dirpool.Volume) string {
+	namespace, _, _ := strings.Cut(dir.Claim, "/")
+	return namespace
+}
+
+// firstToYield returns the part of a trash that pays for a shortage: the volumes of the namespace whose deleted volume
+// was created last. So a user who keeps creating and deleting claims displaces only their own. trash must not be empty.
+func firstToYield(trash []*volume) []*volume {
+	last := slices.MaxFunc(trash, func(a, b *volume) int {
+		return cmp.Or(a.dir.Created.Compare(b.dir.Created), a.dir.Deleted.Compare(b.dir.Deleted))
+	})
+	own, _ := splitByNamespace(trash, namespaceOf(last.dir))
+	return own
+}
+
+// spareBytes returns the free bytes of a pool's filesystem that can be used without erasing the trash.
+func (p *Provisioner) spareBytes(in *pool) int64 {
+	return in.Filesystem.Free - TrashReserve(in.Filesystem.Size, p.cfg.EvictionThreshold)
+}
+
+// TrashReserve returns the free bytes below which deleted volumes are erased early, on a filesystem of that size.
+// The sizes that claims request do not count, because a request costs its user nothing. evictionThreshold is as in
+// Config, and may be nil.
+func TrashReserve(size int64, evictionThreshold func(size int64) int64) int64 {
 	threshold := size / 100 * evictionPercent
 	if evictionThreshold != nil {
 		threshold = evictionThreshold(size)
 	}
-	var unusedQuotas int64
-	for _, v := range volumes {
-		unusedQuotas = min(size, unusedQuotas+unusedQuota(v))
-	}
-	return max(unusedQuotas, threshold+size/100*marginPercent)
+	return threshold + size/100*marginPercent
 }
 
-// makeSpace starts erasing the oldest deleted volume if a pool cannot spare that many bytes. It returns
-// errStale while a volume is being erased, so that a later sync tries again. It returns nil if there is
-// nothing to erase.
-func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
-	if p.spareBytes(in, pools) >= bytes {
+// makeSpace prepares the allocation of that many bytes for an image file of a namespace. If the pool cannot spare
+// them, it starts erasing the oldest deleted volume of that namespace, and returns errStale so that a later sync tries
+// again. It rejects an allocation that would make relievePressure erase the deleted volumes of other namespaces.
+func (p *Provisioner) makeSpace(in *pool, pools []*pool, namespace string, bytes int64) error {
+	shortage := bytes - p.spareBytes(in)
+	if shortage <= 0 {
 		return nil
 	}
-	erasing, err := p.expireOldest(in, pools)
+	own, others := splitByNamespace(trashOn(in, pools), namespace)
+	for _, v := range own {
+		shortage = max(0, shortage-footprint(v.dir, in.Filesystem))
+	}
+	if shortage > 0 && len(others) > 0 {
+		return fmt.Errorf("%s has no space for another %s while it keeps deleted volumes of other namespaces: request less, wait until they expire, or wipe them",
+			in.HostDir, quantity(bytes))
+	}
+
+	erasing, err := p.expireOldest(in, pools, own)
 	if err != nil {
 		return err
 	}
@@ -134,24 +174,24 @@ func (p *Provisioner) makeSpace(in *pool, pools []*pool, bytes int64) error {
 	return nil
 }
 
-// expireOldest starts purging the oldest volume in the trash on a pool's filesystem, unless a purge
-// is in progress there, which may free enough space. It reports whether a purge is in progress now.
-func (p *Provisioner) expireOldest(in *pool, pools []*pool) (erasing bool, _ error) {
+// expireOldest starts purging the candidate that was deleted first, unless a purge is in progress on the pool's
+// filesystem, which may free enough space. It reports whether a purge is in progress now.
+func (p *Provisioner) expireOldest(in *pool, pools []*pool, candidates []*volume) (erasing bool, _ error) {
 	if p.cfg.NoErase {
 		return false, nil
 	}
-	var oldest *volume
 	for _, other := range sameFilesystem(in, pools) {
 		if slices.ContainsFunc(other.Purging, func(name string) bool { return !p.purges.failing(name) }) {
 			return true, nil
 		}
-		for name, dir := range other.Deleted {
-			if oldest == nil || deletedBefore(dir, oldest.dir) {
-				oldest = &volume{name: dirpool.VolumeName(name), dirName: name, pool: other, dir: dir, deleted: true}
-			}
-		}
 	}
 
+	var oldest *volume
+	for _, v := range candidates {
+		if oldest == nil || deletedBefore(v.dir, oldest.dir) {
+			oldest = v
+		}
+	}
 	if oldest == nil {
 		return false, nil
 	}
