@@ -81,6 +81,7 @@ func extractFile(ctx context.Context, source Source, name string, w io.Writer, f
 			return nil
 		}
 		found = h
+		r.used.Insert(claimOf(name))
 		if h.Typeflag != tar.TypeReg {
 			return errNotRegular
 		}

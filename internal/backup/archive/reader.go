@@ -17,6 +17,7 @@ import (
 	"slices"
 
 	"github.com/klauspost/compress/zstd"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -67,6 +68,9 @@ type Reader struct {
 	archive  *tar.Reader
 	// pushedBack, if set, is a header that was read too early. The next call of next returns it.
 	pushedBack *tar.Header
+	// retracted has the claims that are known to be retracted, and used those whose data the caller has requested.
+	retracted map[string]claimdata.Omission
+	used      sets.Set[string]
 }
 
 // Open opens the backup and reads its index. The caller closes the reader.
@@ -117,6 +121,8 @@ func (r *Reader) begin(input io.Reader) error {
 		return fmt.Errorf("read %s: %w", r.name, err)
 	}
 	r.Key = content.Key
+	r.retracted = map[string]claimdata.Omission{}
+	r.used = sets.New[string]()
 	stream, err := decompress(content)
 	if err != nil {
 		return fmt.Errorf("read %s: %w: %w", r.name, ErrDamaged, err)
@@ -130,8 +136,8 @@ func (r *Reader) begin(input io.Reader) error {
 	return nil
 }
 
-// VerifyAhead checks all of the backup's checksums, and sets the exact usage of its volumes, if the
-// backup can be read twice. The reader stays where it is.
+// VerifyAhead checks all of the backup's checksums, sets the exact usage of its volumes, and omits the retracted
+// volumes from the index, if the backup can be read twice. The reader stays where it is.
 func (r *Reader) VerifyAhead(ctx context.Context, progress claimdata.Progress) error {
 	if r.secondReading == nil {
 		return nil
@@ -149,6 +155,8 @@ func (r *Reader) VerifyAhead(ctx context.Context, progress claimdata.Progress) e
 			v.Usage = measured.Usage
 		}
 	}
+	r.retracted = ahead.retracted
+	r.omitRetracted()
 	r.Verified = true
 	return nil
 }
@@ -171,7 +179,11 @@ func (r *Reader) verify(ctx context.Context, progress claimdata.Progress) error 
 		}
 		v.Usage = usage
 	}
-	return r.Finish()
+	if err := r.Finish(); err != nil {
+		return err
+	}
+	r.omitRetracted()
+	return nil
 }
 
 // A countingReader counts the bytes that it has returned.
@@ -225,7 +237,7 @@ func (r *Reader) next() (*tar.Header, error) {
 		r.pushedBack = nil
 		return h, nil
 	}
-	return r.archive.Next()
+	return r.nextValid()
 }
 
 // Close releases the file and the decompressor.
@@ -349,7 +361,7 @@ func (r *Reader) Finish() error {
 	if _, err := io.Copy(io.Discard, damageReader{r.stream}); err != nil {
 		return fmt.Errorf("read %s: %w", r.name, err)
 	}
-	return nil
+	return r.checkUsed()
 }
 
 // A damageReader marks read errors as ErrDamaged, which distinguishes them from the write errors of a copy.

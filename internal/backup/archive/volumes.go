@@ -67,9 +67,18 @@ func (d *destination) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteWithVolumes writes a backup that ends with the data of the index's volumes, each group of which is read as
-// of one instant. content yields the index's files, one after the other.
-func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, groups [][]*claimdata.Volume, content io.Reader, session *claimdata.Session) (err error) {
+// Volumes are the data that a backup ends with.
+type Volumes struct {
+	Session *claimdata.Session
+	// Groups has the volumes of the index. Each group is read as of one instant.
+	Groups [][]*claimdata.Volume
+	// OnRetract, if set, makes the backup continue after a group has failed, and receives what the backup then omits.
+	// It is for a destination that cannot be written again; see retract.go.
+	OnRetract func([]claimdata.Omission)
+}
+
+// WriteWithVolumes writes a backup with volumes. content yields the index's files, one after the other.
+func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, content io.Reader, volumes Volumes) (err error) {
 	output := &destination{Writer: w}
 	zip, err := zstd.NewWriter(output, zstd.WithWindowSize(zstdWindow), zstd.WithConcurrentBlocks(true),
 		zstd.WithEncoderConcurrency(min(runtime.GOMAXPROCS(0), maxCompressors)))
@@ -87,27 +96,41 @@ func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, groups [][]
 		}
 	}()
 
-	archive := session.NewWriter(zip)
-	index.Volumes = slices.Concat(groups...)
+	archive := volumes.Session.NewWriter(zip)
+	index.Volumes = slices.Concat(volumes.Groups...)
 	index.Version = VolumesVersion
 	if err := writeState(archive.Writer, index, content); err != nil {
 		return err
 	}
-	for _, group := range groups {
-		err := session.Read(ctx, group, archive, volumeDir)
-		if err != nil && ctx.Err() == nil && !output.hasFailed.Load() {
-			return newReadError(group, err)
+	for _, group := range volumes.Groups {
+		err := volumes.Session.Read(ctx, group, archive, volumeDir)
+		if err == nil {
+			continue
 		}
-		if err != nil {
+		if ctx.Err() != nil || output.hasFailed.Load() {
 			return err
 		}
+		if volumes.OnRetract == nil || volumes.Session.Resume(ctx, archive, err) != nil {
+			return newReadError(group, err)
+		}
+
+		retracted := newRetraction(group, err)
+		if err := retracted.write(archive.Writer, index.Created); err != nil {
+			return err
+		}
+		volumes.OnRetract(retracted.omissions())
 	}
 	return archive.Close()
 }
 
 // EntriesOf returns the entries of the next volume, which must be v, with names relative to it.
 func (r *Reader) EntriesOf(v *claimdata.Volume) claimdata.Stream {
-	return &volumeStream{Reader: damageReader{r.archive}, backup: r, prefix: volumeDir(v.Claim) + "/"}
+	r.used.Insert(v.Claim)
+	return r.streamOf(v)
+}
+
+func (r *Reader) streamOf(v *claimdata.Volume) *volumeStream {
+	return &volumeStream{Reader: damageReader{r.archive}, backup: r, claim: v.Claim, prefix: volumeDir(v.Claim) + "/"}
 }
 
 // A volumeStream is the entries of one volume in a backup's archive. It ends at the first entry whose name
@@ -115,6 +138,7 @@ func (r *Reader) EntriesOf(v *claimdata.Volume) claimdata.Stream {
 type volumeStream struct {
 	io.Reader
 	backup *Reader
+	claim  string
 	prefix string
 	// begun indicates that Next has returned an entry.
 	begun bool
@@ -127,7 +151,10 @@ func (s *volumeStream) Next() (*tar.Header, error) {
 	}
 	if err != nil || !strings.HasPrefix(h.Name, s.prefix) {
 		s.backup.pushedBack = h
-		if !s.begun {
+		if err := s.backup.checkUsed(); err != nil {
+			return nil, err
+		}
+		if _, isRetracted := s.backup.retracted[s.claim]; !s.begun && !isRetracted {
 			return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, s.prefix)
 		}
 		return nil, io.EOF
@@ -142,7 +169,7 @@ func (s *volumeStream) Next() (*tar.Header, error) {
 
 // SkipVolume reads past the next volume, which must be v, and returns what its data occupies.
 func (r *Reader) SkipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) (usage claimdata.Usage, _ error) {
-	stream := r.EntriesOf(v)
+	stream := r.streamOf(v)
 	h, err := stream.Next()
 	for err == nil {
 		if ctx.Err() != nil {

@@ -12,6 +12,7 @@ import (
 
 // Write writes a backup without volumes. content yields the index's files, one after the other.
 func Write(w io.Writer, index Index, content io.Reader) error {
+	index.Fit()
 	zip := gzip.NewWriter(w)
 	if err := WriteUncompressed(zip, index, content); err != nil {
 		return err
@@ -19,7 +20,7 @@ func Write(w io.Writer, index Index, content io.Reader) error {
 	return zip.Close()
 }
 
-// WriteUncompressed is Write for a repository, which compresses by itself.
+// WriteUncompressed is Write for a repository, which compresses by itself. The caller fits the index.
 func WriteUncompressed(w io.Writer, index Index, content io.Reader) error {
 	index.Version = StateVersion
 	archive := tar.NewWriter(w)
@@ -37,8 +38,7 @@ func writeState(archive *tar.Writer, index Index, content io.Reader) error {
 	}
 	if len(head) > indexLimit {
 		// No restore could read the backup, which must not take the place of an earlier one.
-		return fmt.Errorf("the index of the backup would have %d bytes, and the limit is %d: delete unused claims, or shorten their annotations",
-			len(head), indexLimit)
+		return fmt.Errorf("the index of the backup would have %d bytes, and the limit is %d", len(head), indexLimit)
 	}
 	indexEntry := Entry{Name: indexName, Mode: 0o600, Size: int64(len(head))}
 	if err := writeFile(archive, indexEntry, bytes.NewReader(head), index.Created); err != nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
@@ -92,7 +93,11 @@ func Create(ctx context.Context, c Config) (Created, error) {
 		if err != nil {
 			return err
 		}
-		offsite.RecordCopies(a.Node, b.copied, time.Now())
+		var copied []types.UID
+		for _, v := range b.volumes {
+			copied = append(copied, v.ClaimUID)
+		}
+		offsite.RecordCopies(a.Node, copied, time.Now())
 		return nil
 	})
 	return done, err
@@ -106,16 +111,16 @@ type creation struct {
 	dir      string // for temporary files
 	reserved tempfile.Reserve
 	done     Created
-	copied   []types.UID // the claims whose data is in the backup
+	volumes  []*claimdata.Volume // those whose data is in the backup
 	// failed has the error of each claim that has failed during an earlier attempt.
 	failed map[string]error
 }
 
 // runUntilComplete starts over without each claim that fails while it is read. A backup begins with its index, which
-// must name all that is omitted. A stream cannot be written again, so it fails as a whole.
+// must name all that is omitted. A stream cannot be written again, so it retracts such a claim instead. If even
+// that fails, the stream fails as a whole.
 func (b *creation) runUntilComplete(ctx context.Context, store string) error {
 	for {
-		b.copied = nil
 		err := b.run(ctx, store)
 		failure, ok := errors.AsType[*archive.ReadError](err)
 		if !ok {
@@ -178,11 +183,11 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 			if err != nil {
 				return err
 			}
-			groups := coverage.Groups(s.Index.Volumes, s.VolumesOfPods)
-			return b.write(output, func(w io.Writer) error { return archive.WriteWithVolumes(ctx, w, s.Index, groups, content, session) })
+			return b.writeWithVolumes(ctx, output, s, content, session)
 		})
 	})
 	b.done.Omitted = s.Index.Omitted
+	b.volumes = s.Index.Volumes
 	if err != nil || file == nil {
 		return err
 	}
@@ -198,6 +203,16 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	}
 	b.done.Placement, err = place(file, b.File, next, archive.KeyFileOf(b.Node.Root))
 	return err
+}
+
+// writeWithVolumes writes a backup with the surveyed volumes, and updates the index to say what the backup has.
+func (b *creation) writeWithVolumes(ctx context.Context, output io.Writer, s *nodestate.State, content io.Reader, session *claimdata.Session) error {
+	s.Index.Fit()
+	volumes := archive.Volumes{Session: session, Groups: coverage.Groups(s.Index.Volumes, s.VolumesOfPods)}
+	if b.File == "" {
+		volumes.OnRetract = func(omitted []claimdata.Omission) { s.Index.Omit(omitted...) }
+	}
+	return b.write(output, func(w io.Writer) error { return archive.WriteWithVolumes(ctx, w, s.Index, content, volumes) })
 }
 
 // writeWithoutVolumes writes a backup that has only the state, and names all volumes as omitted.
@@ -263,10 +278,24 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 			continue
 		}
 		s.Index.Volumes = append(s.Index.Volumes, v)
-		b.copied = append(b.copied, v.ClaimUID)
 		s.Index.Omitted = append(s.Index.Omitted, omittedInside...)
+	}
+	if len(b.Claims.Only) == 0 {
+		omitTooSparse(&s.Index)
 	}
 	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(ctx, s.Objects))
 	s.OmitHostPaths(s.Index.Volumes)
 	return unreadable, context.Cause(ctx)
+}
+
+// omitTooSparse omits the claims whose holes would prolong the backup, and each restore of it, by too much.
+func omitTooSparse(index *archive.Index) {
+	inflation := map[string]coverage.Inflation{}
+	for _, v := range index.Volumes {
+		inflation[v.Claim] = coverage.Inflation{Bytes: v.Holes, Space: v.Usage.Space}
+	}
+	reason := coverage.ErrTooSparse.Error() + ": remove its largest sparse files, or back it up separately with --claim"
+	for _, claim := range sets.List(coverage.TooSparse(inflation)) {
+		index.Omit(claimdata.Omission{Claim: claim, Reason: reason, Missing: true})
+	}
 }

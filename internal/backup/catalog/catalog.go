@@ -136,6 +136,21 @@ func (r Run) AllTags() []string {
 	return tags
 }
 
+// MaxTagBytes limits the tags of a run's parts and missing volumes. restic gets all tags in one argument, for which
+// Linux allows 128 KiB. The rest of that is for the other tags.
+const MaxTagBytes = 127 << 10
+
+// TagBytes returns the most that a part, or a missing volume, with that name adds to the tags of a run.
+func TagBytes(name string) int64 {
+	const (
+		origin, identity, nanoseconds = 8, 36, 19
+
+		part  = len(partKey+"/::,") + shortID + origin + identity
+		taken = len(takenKey+":,") + shortID + nanoseconds
+	)
+	return int64(part + taken + len(escapeName(name)))
+}
+
 // Part returns the part with a name.
 func (r Run) Part(name string) (Part, bool) {
 	i := slices.IndexFunc(r.Parts, func(p Part) bool { return p.Name == name })

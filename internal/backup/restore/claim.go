@@ -64,11 +64,8 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 		return archive.Index{}, err
 	}
 	defer backup.Close()
-	mayLack := c.AnyClaim && slices.ContainsFunc(claims, backup.Has)
-	for _, claim := range claims {
-		if !backup.Has(claim) && !mayLack {
-			return backup.Index, errNotInBackup(backup.Index, claim)
-		}
+	if err := c.checkHas(backup.Index, claims); err != nil {
+		return backup.Index, err
 	}
 	if c.Review != nil {
 		if err := c.Review(ctx, backup.Index); err != nil {
@@ -76,6 +73,10 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 		}
 	}
 	if err := backup.VerifyAhead(ctx, c.Progress); err != nil {
+		return backup.Index, err
+	}
+	// The verification may have found that the backup omits more claims than its index says.
+	if err := c.checkHas(backup.Index, claims); err != nil {
 		return backup.Index, err
 	}
 	if err := backup.SkipFiles(); err != nil {
@@ -112,6 +113,17 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 		}
 	}
 	return backup.Index, f.withExcludeHint(f.run(ctx))
+}
+
+// checkHas returns an error unless a backup has the claims that the restore needs.
+func (c ClaimConfig) checkHas(index archive.Index, claims []string) error {
+	mayLack := c.AnyClaim && slices.ContainsFunc(claims, index.Has)
+	for _, claim := range claims {
+		if !index.Has(claim) && !mayLack {
+			return errNotInBackup(index, claim)
+		}
+	}
+	return nil
 }
 
 // withExcludeHint says how to go on if only some of the claims were rejected.

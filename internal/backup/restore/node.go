@@ -22,6 +22,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
@@ -168,11 +169,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.backup.Close()
-	for _, omission := range r.backup.Omitted {
-		if omission.Missing {
-			r.Progress.Step("Warning: this backup is partial, and lacks " + omission.String())
-		}
-	}
+	r.warnOfMissing(nil)
 	if err := r.stageFiles(); err != nil {
 		return err
 	}
@@ -242,6 +239,16 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 	return gate.AddMounts(r.mountsOfUnrestored(plan))
+}
+
+// warnOfMissing warns of the data that the backup was meant to have, except for the known omissions.
+func (r *restoration) warnOfMissing(known []claimdata.Omission) {
+	reported := sets.New(known...)
+	for _, omission := range r.backup.Omitted {
+		if omission.Missing && !reported.Has(omission) {
+			r.Progress.Step("Warning: this backup is partial, and lacks " + omission.String())
+		}
+	}
 }
 
 // stageFiles assembles the restored state in the stage, except for the store.
@@ -326,6 +333,9 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	if err := r.backup.VerifyAhead(ctx, r.Progress); err != nil {
 		return nil, err
 	}
+	// The verification may have found that the backup omits more claims than its index says.
+	r.warnOfMissing(r.done.Index.Omitted)
+	r.done.Index = r.backup.Index
 	plan, err = planVolumes(ctx, session, r.backup, claims, options)
 	if err != nil {
 		return nil, err

@@ -67,7 +67,10 @@ func (u *job) commit(ctx context.Context, outcomes []outcome) error {
 			if err := c.assemble(ctx, store); err != nil {
 				return err
 			}
-			return c.state.WithContent(u.tmpDir, reserved, func(files io.Reader) error { return c.storeState(ctx, files, reserved) })
+			return c.state.WithContent(u.tmpDir, reserved, func(files io.Reader) error {
+				c.fit()
+				return c.storeState(ctx, files, reserved)
+			})
 		})
 		if err != nil {
 			return err
@@ -136,6 +139,17 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		c.parts = append(c.parts, offsite.PartOfGap(gap))
 	}
 	return nil
+}
+
+// fit removes the claims for which the complete index has no space, and reports them as failed.
+func (c *commit) fit() {
+	removed := c.state.Index.FitRun()
+	for i, p := range c.parts {
+		if removed.Has(p.Name) && p.Skipped == "" {
+			c.parts[i].Failure = repository.FailureOf(archive.ErrIndexFull, c.Node)
+			c.parts[i].Time = time.Time{}
+		}
+	}
 }
 
 func (c *commit) omit(omitted ...claimdata.Omission) {

@@ -54,6 +54,22 @@ func TestOnlyOneScheduledRunStoresInflatedVolumes(t *testing.T) {
 	}
 }
 
+func TestTooSparseClaimDelaysNeitherBackupNorRetention(t *testing.T) {
+	h := newHost(t)
+	h.AddClaim(media, "first")
+	h.backUp()
+	h.WriteNote("second", db, media)
+	h.inflate()
+	testkit.Must(t, os.Truncate(filepath.Join(h.Dir(db), "holes"), 2<<40))
+	h.failUploadOfDB()
+
+	h.mustRun(Config{})
+	h.wantRuns(1)
+	h.wantBackedUp("first", db)
+	h.wantBackedUp("second", media)
+	h.wantFailure(h.part(db).Failure, "1 TiB of holes")
+}
+
 func TestInflatedVolumeIsLastAndNotReadWhileFrozen(t *testing.T) {
 	if err := claimdata.CheckFUSE(); err != nil {
 		t.Skipf("without FUSE, each volume is read while it is frozen: %v", err)
@@ -100,6 +116,7 @@ func TestUploadIsBoundedByItsSurvey(t *testing.T) {
 		"each file has two links":          {4 << 40, 8 << 40, 8 << 40, nil},
 		"it was inflated at its survey":    {1 << 30, 1 << 40, 1 << 40, nil},
 		"it was inflated after its survey": {1 << 30, 1 << 30, 1 << 40, errGrown},
+		"it was inflated further":          {1 << 30, 1 << 40, 2 << 40, errGrown},
 	} {
 		group := []*claimdata.Volume{{Usage: claimdata.Usage{Space: test.space}, Length: test.length}}
 		_, err := bounded(longUpload{bytes: test.read}, group).Upload(t.Context(), claimdata.Upload{Progress: func(int64) {}})

@@ -106,9 +106,8 @@ type job struct {
 	isDamaged bool
 	// hasPassedOver indicates that the run has left some parts to another run.
 	hasPassedOver bool
-	// errLive is the first failure of the storage during the upload of a live volume. It fails the run, but only
-	// after the other volumes are stored.
-	errLive error
+	// foundFull indicates that the upload of a live volume has reported the storage as full.
+	foundFull bool
 
 	// The goroutine that commits owns these fields.
 
@@ -205,11 +204,12 @@ func (u *job) backUp(ctx context.Context) error {
 	}
 
 	errStore := u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
-	if !errors.Is(errStore, restic.ErrFull) || u.store.UID == "" || !u.mayRemove(ctx) {
+	isFull := errors.Is(errStore, restic.ErrFull) || u.foundFull
+	if !isFull || u.store.UID == "" || !u.mayRemove(ctx) {
 		return errStore
 	}
 	if err := u.withRunLock(ctx, unix.LOCK_EX, u.makeRoom); err != nil {
-		return fmt.Errorf("%w; remove expired backups: %w", errStore, err)
+		return fmt.Errorf("%w; remove expired backups: %w", cmp.Or(errStore, restic.ErrFull), err)
 	}
 	return u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
 }
@@ -220,7 +220,6 @@ func (u *job) storeAll(ctx context.Context) error {
 		return err
 	}
 	u.isDamaged = u.Repair || u.status().Check.Failure != offsite.Failure{}
-	u.errLive = nil
 
 	batches := make(chan batch)
 	var errStore error
@@ -238,8 +237,7 @@ func (u *job) storeAll(ctx context.Context) error {
 		return errStore
 	}
 	u.Progress.Step("uploading the node's state")
-	err := u.commit(ctx, pending.outcomes)
-	return cmp.Or(u.errLive, err)
+	return u.commit(ctx, pending.outcomes)
 }
 
 // commitPeriodically commits batches until the channel is closed, and returns what is not committed yet.

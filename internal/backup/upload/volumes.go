@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
@@ -17,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
@@ -96,13 +98,18 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 	objects := nodestate.ObjectsOf(u.store)
 	u.session.SetObjects(objects)
 
+	targets := u.CoverageOf(objects, u.store.Host.Volumes).Targets
+	overflow := crowdedOut(targets)
 	var all, readable []*claimdata.Volume
-	for _, t := range u.CoverageOf(objects, u.store.Host.Volumes).Targets {
+	for _, t := range targets {
 		all = append(all, t.Volume)
 		if t.IsExcluded() {
 			continue
 		}
-		o := &outcome{Part: archive.Part{Name: t.Claim, Identity: string(t.ClaimUID), Volume: t.Volume}}
+		if overflow.Has(t.Claim) {
+			t.Err = archive.ErrIndexFull
+		}
+		o := &outcome{Part: partOf(t)}
 		var err error
 		o.omitted, err = u.survey(ctx, t)
 		switch {
@@ -124,7 +131,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
 	}
 
-	for _, group := range u.groups(ctx, readable) {
+	for _, group := range u.groups(ctx, u.rejectTooSparse(readable, batches)) {
 		var ids []string
 		for _, v := range group {
 			ids = append(ids, v.ID())
@@ -137,6 +144,23 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		}
 	}
 	return nil
+}
+
+func partOf(t coverage.Target) archive.Part {
+	return archive.Part{Name: t.Claim, Identity: string(t.ClaimUID), Volume: t.Volume}
+}
+
+// crowdedOut predicts the claims that the commit will remove from the index. They are not uploaded, because
+// their new snapshots, which no run would name, would make their last restorable snapshots expire.
+func crowdedOut(targets []coverage.Target) sets.Set[string] {
+	index := archive.Index{Parts: []archive.Part{{Name: catalog.ImagesName}}}
+	for _, t := range targets {
+		if !t.IsExcluded() {
+			index.Parts = append(index.Parts, partOf(t))
+		}
+		index.Omitted = append(index.Omitted, t.Omissions()...)
+	}
+	return index.FitRun()
 }
 
 // survey checks a volume and its annotations, and returns what is inside it and will not be read.
@@ -202,11 +226,10 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 	if ctx.Err() != nil || (repository.IsFailure(err) && !isLive) {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	if repository.IsFailure(err) {
-		// The volume's pods can imitate a failure of the storage: restic waits forever for a FIFO that has just
-		// replaced a file, and prints the names of vanished files among its own messages.
-		u.errLive = cmp.Or(u.errLive, err)
-	}
+	// The failure of a live volume is only its own, because its pods can imitate a failure of the storage: restic waits
+	// forever for a FIFO that has just replaced a file, and prints the names of vanished files among its own messages.
+	// Storage that has really failed also fails the commit.
+	u.foundFull = u.foundFull || errors.Is(err, restic.ErrFull)
 
 	for i, v := range group {
 		o := *u.outcomes[v.Claim]

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -134,7 +135,7 @@ func TestLiveVolumeThatIsReplacedIsNotStored(t *testing.T) {
 }
 
 // A pod can make restic stall, or print what a failing storage would.
-func TestLiveVolumeCannotEndTheRun(t *testing.T) {
+func TestLiveVolumeCannotFailTheRun(t *testing.T) {
 	h := newHost(t)
 	h.AddClaim(media, "first")
 	h.Annotate(db, wellknown.Backup, wellknown.BackupLive)
@@ -143,11 +144,46 @@ func TestLiveVolumeCannotEndTheRun(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(h.Dir(media), "larger"), "so that db is stored first")
 	h.FailRestic("backup*claims/shop/db", 1, "download cap exceeded")
 
-	_, err := h.run(Config{})
-	backuphost.WantError(t, err, "download cap exceeded")
+	h.mustRun(Config{})
+	h.wantRuns(1) // The retention has removed the first run.
 	h.wantBackedUp("first", db)
 	h.wantBackedUp("second", media)
 	h.wantFailure(h.part(db).Failure, "download cap exceeded")
+}
+
+func TestLiveVolumeThatFillsTheStorageGetsASecondAttempt(t *testing.T) {
+	h := newHost(t)
+	h.Annotate(db, wellknown.Backup, wellknown.BackupLive)
+	h.backUp()
+	h.WriteNote("second", db)
+	pruned := filepath.Join(t.TempDir(), "pruned")
+	h.HookRestic(`case "$*" in
+		prune*) touch ` + pruned + `;;
+		backup*claims/shop/db) [ -e ` + pruned + ` ] || { echo "no space left on device" >&2; exit 1; };;
+	esac`)
+	h.backUp()
+	h.wantBackedUp("second", db)
+}
+
+func TestManyClaimsCostOnlyTheirNamespace(t *testing.T) {
+	h := newHost(t)
+	// The invalid annotation spares the test hundreds of uploads. The tags of a run also name the claims that have failed.
+	name := func(n int) string { return fmt.Sprintf("%s/%03d", strings.Repeat("u", 220), n) }
+	const claims = 600
+	for n := range claims {
+		h.AddClaim(name(n), "first")
+		if n < claims-1 {
+			h.Annotate(name(n), wellknown.Backup, "tyop")
+		}
+	}
+	uploaded := filepath.Join(t.TempDir(), "uploaded")
+	h.HookRestic(`case "$*" in backup*claims/` + name(claims-1) + `) touch ` + uploaded + `; esac`)
+	h.backUp()
+	h.wantBackedUp("first", db)
+	h.wantFailure(h.part(name(claims-1)).Failure, "index of the backup is full")
+	if exists(uploaded) {
+		t.Error("a claim that no run names was uploaded")
+	}
 }
 
 func TestKeyOfEncryptedSecrets(t *testing.T) {

@@ -86,13 +86,14 @@ func (w *Writer) writeSparse(ctx context.Context, h *tar.Header, f *os.File, ext
 		return err
 	}
 
+	end := padding(data)
+	w.content, w.unwritten = w.stream, data+int64(len(end))
 	for _, e := range extents {
-		if err := w.copyExtent(ctx, w.stream, f, e); err != nil {
+		if err := w.copyExtent(ctx, f, e); err != nil {
 			return err
 		}
 	}
-	_, err = w.stream.Write(padding(data))
-	return err
+	return w.writeContent(end)
 }
 
 // padding returns the zeros that extend size bytes to a multiple of tarBlock.

@@ -88,6 +88,8 @@ type Tree struct {
 	Foreign []string
 	// Internal lists the paths of stages and trashes. They are like foreign files, even if they are directories.
 	Internal []string
+	// MaxHoles, unless it is 0, is the number of bytes in holes above which [Writer.WriteTree] fails.
+	MaxHoles int64
 }
 
 // A walker visits a tree, each directory directly before its content.

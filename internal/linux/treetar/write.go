@@ -14,6 +14,9 @@ const copyBuffer = 256 << 10
 // errChanged is returned for a file that shrinks or is replaced while it is copied.
 var errChanged = errors.New("the file changed while it was read")
 
+// errTooSparse is returned for a tree that exceeds [Tree.MaxHoles].
+var errTooSparse = errors.New("the sparse files have become much larger since they were measured")
+
 // A Writer writes trees into a tar stream. The caller may add other entries through the embedded
 // writer, and closes it.
 type Writer struct {
@@ -21,6 +24,10 @@ type Writer struct {
 	stream   io.Writer
 	buf      []byte
 	progress func(bytes int64)
+
+	// content receives the content of the current entry, of which that many bytes are unwritten.
+	content   io.Writer
+	unwritten int64
 }
 
 // NewWriter returns a Writer to stream, which should be buffered. progress is called with each
@@ -32,6 +39,7 @@ func NewWriter(stream io.Writer, progress func(bytes int64)) *Writer {
 // WriteTree writes a tree, which must not change meanwhile, under the name top.
 func (w *Writer) WriteTree(ctx context.Context, tree Tree, top string) error {
 	links := hardLinks{}
+	var holes int64
 	visit := func(e *entry) error {
 		w.progress(0)
 		h, err := links.header(e)
@@ -49,6 +57,10 @@ func (w *Writer) WriteTree(ctx context.Context, tree Tree, top string) error {
 		}
 		if h.Size == 0 {
 			return w.WriteHeader(h)
+		}
+		holes = min(holes+e.holes(), maxLength)
+		if tree.MaxHoles > 0 && holes > tree.MaxHoles {
+			return errTooSparse
 		}
 		f, err := e.openContent()
 		if err != nil {
@@ -68,10 +80,37 @@ func (w *Writer) WriteFile(ctx context.Context, h *tar.Header, f *os.File) error
 	if err := w.WriteHeader(h); err != nil {
 		return err
 	}
-	return w.copyExtent(ctx, w.Writer, f, extent{0, h.Size})
+	w.content, w.unwritten = w.Writer, h.Size
+	return w.copyExtent(ctx, f, extent{0, h.Size})
 }
 
-func (w *Writer) copyExtent(ctx context.Context, to io.Writer, from *os.File, e extent) error {
+// Resume lets the stream continue after a tree or a file could not be read. It completes an interrupted entry with
+// zeros, so the caller must mark the entries as invalid.
+func (w *Writer) Resume(ctx context.Context) error {
+	clear(w.buf)
+	for w.unwritten > 0 {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := w.writeContent(w.buf[:min(int64(len(w.buf)), w.unwritten)]); err != nil {
+			return err
+		}
+	}
+	// archive/tar writes nothing of a header that is too long, but then fails all later calls.
+	if err := w.Flush(); err != nil && !errors.Is(err, tar.ErrFieldTooLong) {
+		return err
+	}
+	w.Writer = tar.NewWriter(w.stream)
+	return nil
+}
+
+func (w *Writer) writeContent(chunk []byte) error {
+	n, err := w.content.Write(chunk)
+	w.unwritten -= int64(n)
+	return err
+}
+
+func (w *Writer) copyExtent(ctx context.Context, from *os.File, e extent) error {
 	for e.length > 0 {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -82,7 +121,7 @@ func (w *Writer) copyExtent(ctx context.Context, to io.Writer, from *os.File, e 
 		} else if err != nil {
 			return err
 		}
-		if _, err := to.Write(chunk); err != nil {
+		if err := w.writeContent(chunk); err != nil {
 			return err
 		}
 		n := int64(len(chunk))

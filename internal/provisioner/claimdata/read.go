@@ -11,10 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
 // ErrNoData is matched by the error for a volume that has nothing which a backup could contain.
@@ -77,7 +76,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 	v.Bytes = survey.Bytes
 	v.Usage = survey.Usage
-	v.Length = survey.Length
+	v.setLengths(survey)
 	v.hasSubvolumes = survey.Subvolumes
 	v.omittedPaths = tree.Foreign
 	v.Mount, err = s.separateMount(realPath(s.diskDir(v, at)))
@@ -96,7 +95,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	case Directory:
 		v.Record = &at.record
 	case Path:
-		v.Created = birthTime(at.path)
+		v.Created = dirpool.BirthTime(at.path)
 		// A full disk must not prevent a backup to another disk. The next mount or backup tries again.
 		_ = s.acceptDisk(s.confine(v.Path))
 	default:
@@ -126,9 +125,18 @@ func (s *Session) surveyDevice(ctx context.Context, v *Volume, at place) error {
 	}
 	return s.withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
 		survey, err := treetar.Measure(ctx, tree)
-		v.Length = survey.Length
+		v.setLengths(survey)
 		return cmp.Or(err, survey.TooDeep)
 	})
+}
+
+// setLengths records how long the files of a volume are, and limits the holes that a pod can add before they are read.
+func (v *Volume) setLengths(survey treetar.Survey) {
+	v.Length = survey.Length
+	v.Holes = survey.Holes
+	// The limit is generous, because files grow, and a reflink copy has holes in place of preallocated space.
+	const slack = 16 << 30
+	v.maxHoles = 2*survey.Holes + 4*survey.Space + slack
 }
 
 // isTempFile reports whether an enclave is a temporary file of the running command.
@@ -143,7 +151,7 @@ func (s *Session) diskDir(v *Volume, at place) string {
 }
 
 // Read writes the data of surveyed volumes to w, all as of one instant. top returns the name of a claim's
-// directory in the stream. After an error, no Writer of the session may be used again. A [ClaimError]
+// directory in the stream. After an error, w may be used again only after [Session.Resume]. A [ClaimError]
 // names the volume at fault, if that is known.
 func (s *Session) Read(ctx context.Context, volumes []*Volume, w *Writer, top func(claim string) string) error {
 	_, err := whileResponding(ctx, s, volumes, func(ctx context.Context, s *Session, volumes []*Volume) (time.Time, error) {
@@ -157,6 +165,15 @@ func (s *Session) Read(ctx context.Context, volumes []*Volume, w *Writer, top fu
 		s.output.close()
 	}
 	return err
+}
+
+// Resume is [treetar.Writer.Resume] after Read has returned errRead. It fails if the read was abandoned, because that
+// read may still use w.
+func (*Session) Resume(ctx context.Context, w *Writer, errRead error) error {
+	if errors.Is(errRead, errAbandoned) {
+		return errAbandoned
+	}
+	return w.Resume(ctx)
 }
 
 // An archiver is the [consumer] for a tar stream. It needs all files, so it sets them aside only as
@@ -202,15 +219,8 @@ func (a archiver) read(ctx context.Context, m *member) error {
 		return a.readDevice(ctx, m.Volume, m.at.path, a.w, a.top(m.Claim))
 	}
 	a.progress.Begin(m.Claim, m.Bytes)
-	return a.withTree(ctx, m, func(tree treetar.Tree) error { return a.w.WriteTree(ctx, tree, a.top(m.Claim)) })
-}
-
-// birthTime returns when a file was created, or the zero time if that is unknown.
-func birthTime(path string) time.Time {
-	var stat unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &stat)
-	if err != nil || stat.Mask&unix.STATX_BTIME == 0 {
-		return time.Time{}
-	}
-	return time.Unix(stat.Btime.Sec, int64(stat.Btime.Nsec)).UTC()
+	return a.withTree(ctx, m, func(tree treetar.Tree) error {
+		tree.MaxHoles = m.maxHoles
+		return a.w.WriteTree(ctx, tree, a.top(m.Claim))
+	})
 }

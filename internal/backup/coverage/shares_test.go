@@ -1,0 +1,42 @@
+package coverage
+
+import (
+	"math"
+	"slices"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+)
+
+func TestOverflow(t *testing.T) {
+	for name, test := range map[string]struct {
+		costs map[string]int64
+		limit int64
+		want  []string
+	}{
+		"all fit":                   {map[string]int64{"a/1": 5, "b/1": 5}, 10, nil},
+		"many small claims":         {map[string]int64{"a/1": 4, "b/1": 2, "b/2": 2, "b/3": 2, "b/4": 2}, 10, []string{"b/4"}},
+		"the most costly claim":     {map[string]int64{"a/1": 1, "b/1": 9, "b/2": 2}, 10, []string{"b/1"}},
+		"two namespaces share":      {map[string]int64{"a/1": 4, "a/2": 4, "b/1": 4, "b/2": 4, "c/1": 2}, 10, []string{"a/2", "b/2"}},
+		"costs whose sum overflows": {map[string]int64{"a/1": 1, "b/1": math.MaxInt64, "b/2": math.MaxInt64}, 10, []string{"b/1", "b/2"}},
+		"nothing fits":              {map[string]int64{"a/1": 1}, -5, []string{"a/1"}},
+	} {
+		if got := sets.List(Overflow(test.costs, test.limit)); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestTooSparse(t *testing.T) {
+	const tib = 1 << 40
+	got := TooSparse(map[string]Inflation{
+		"a/at-the-limit": {Bytes: tib},
+		"a/compressed":   {Bytes: 8 * tib, Space: 2 * tib},
+		"b/larger":       {Bytes: tib * 3 / 4},
+		"b/smaller":      {Bytes: tib / 2},
+		"/srv/images":    {Bytes: 8 * tib},
+	})
+	if want := sets.New("b/larger"); !got.Equal(want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
