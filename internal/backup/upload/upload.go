@@ -6,7 +6,6 @@
 package upload
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,8 +105,6 @@ type job struct {
 	isDamaged bool
 	// hasPassedOver indicates that the run has left some parts to another run.
 	hasPassedOver bool
-	// foundFull indicates that the upload of a live volume has reported the storage as full.
-	foundFull bool
 
 	// The goroutine that commits owns these fields.
 
@@ -204,12 +201,11 @@ func (u *job) backUp(ctx context.Context) error {
 	}
 
 	errStore := u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
-	isFull := errors.Is(errStore, restic.ErrFull) || u.foundFull
-	if !isFull || u.store.UID == "" || !u.mayRemove(ctx) {
+	if !errors.Is(errStore, restic.ErrFull) || u.store.UID == "" || !u.mayRemove(ctx) {
 		return errStore
 	}
 	if err := u.withRunLock(ctx, unix.LOCK_EX, u.makeRoom); err != nil {
-		return fmt.Errorf("%w; remove expired backups: %w", cmp.Or(errStore, restic.ErrFull), err)
+		return fmt.Errorf("%w; remove expired backups: %w", errStore, err)
 	}
 	return u.withRunLock(ctx, unix.LOCK_SH, u.storeAll)
 }

@@ -213,7 +213,8 @@ func TestFaultAtEveryCall(t *testing.T) {
 				note := fmt.Sprint("version ", call)
 				h.WriteNote(note, db)
 				h.HookRestic(fmt.Sprintf(`if [ "$(wc -l <"$dir/calls")" -eq %d ]; then %s; echo "Fatal: injected fault" >&2; exit 1; fi`, call, effect))
-				_, err := h.run(Config{})
+				isRepeated := false
+				_, err := h.run(Config{Progress: h.at("trying again", func() { isRepeated = true })})
 				calls := h.ResticCalls()
 				injected = len(calls) >= call
 
@@ -223,7 +224,8 @@ func TestFaultAtEveryCall(t *testing.T) {
 				}
 				previous = got
 				status := h.Status()
-				if isReported := status.Failure.Message+status.Retention.Failure.Message != ""; isReported != injected {
+				isReported := status.Failure.Message+status.Retention.Failure.Message != ""
+				if (isReported || isRepeated) != injected {
 					t.Errorf("call %d of %q: got the status %+v", call, calls, status)
 				}
 			}

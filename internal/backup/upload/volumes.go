@@ -18,7 +18,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
-	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
@@ -51,7 +50,7 @@ func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) 
 		backups = []string{dir} // a volume may contain it
 	}
 	err = u.WithClaims(ctx, u.Progress, backups, func(session *claimdata.Session) error {
-		v := &volumeUpload{job: u, session: session, modes: map[string]string{}, outcomes: map[string]*outcome{}}
+		v := &volumeUpload{job: u, session: session, modes: map[string]string{}, outcomes: map[string]*outcome{}, probed: sets.New[string]()}
 		return v.storeVolumes(ctx, batches)
 	})
 	if err != nil {
@@ -86,12 +85,14 @@ func (u *job) storeBatch(ctx context.Context, ids []string, batches chan<- batch
 	return err
 }
 
-// A volumeUpload stores the volumes of a run. Its maps have an entry for each volume, by name.
+// A volumeUpload stores the volumes of a run. modes and outcomes have an entry for each volume, by name.
 type volumeUpload struct {
 	*job
 	session  *claimdata.Session
 	modes    map[string]string
 	outcomes map[string]*outcome
+	// probed has the namespaces for which probeStorage has written to the storage.
+	probed sets.Set[string]
 }
 
 func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) error {
@@ -216,20 +217,26 @@ func sizeOf(volumes []*claimdata.Volume) (bytes int64) {
 
 // storeGroup returns an outcome for each volume, or an error if the run cannot go on.
 func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume) (outcomes []outcome, err error) {
-	var stored []claimdata.Stored
 	isLive := u.modes[group[0].Claim] == wellknown.BackupLive
-	if isLive {
-		stored, err = u.storeLive(ctx, group[0])
-	} else {
-		stored, err = u.storeConsistent(ctx, group)
+	store := func() ([]claimdata.Stored, error) {
+		if isLive {
+			return u.storeLive(ctx, group[0])
+		}
+		return u.storeConsistent(ctx, group)
 	}
-	if ctx.Err() != nil || (repository.IsFailure(err) && !isLive) {
-		return nil, cmp.Or(context.Cause(ctx), err)
+	stored, err := store()
+	if ctx.Err() == nil && repository.IsFailure(err) {
+		if err := u.probeStorage(ctx, group[0], err); err != nil {
+			return nil, err
+		}
+		// The storage may have had a short outage, which must not cost the volumes their backup.
+		u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
+		stored, err = store()
+		err = withoutCause(err)
 	}
-	// The failure of a live volume is only its own, because its pods can imitate a failure of the storage: restic waits
-	// forever for a FIFO that has just replaced a file, and prints the names of vanished files among its own messages.
-	// Storage that has really failed also fails the commit.
-	u.foundFull = u.foundFull || errors.Is(err, restic.ErrFull)
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
 
 	for i, v := range group {
 		o := *u.outcomes[v.Claim]

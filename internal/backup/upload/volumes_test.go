@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -135,20 +136,56 @@ func TestLiveVolumeThatIsReplacedIsNotStored(t *testing.T) {
 }
 
 // A pod can make restic stall, or print what a failing storage would.
-func TestLiveVolumeCannotFailTheRun(t *testing.T) {
+func TestVolumeCannotImitateTheStorage(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ mode, name string }{
+		{wellknown.BackupConsistent, "daily cap exceeded"},
+		{wellknown.BackupFrozen, "a returned error, retrying after 1s: quota"},
+		{wellknown.BackupLive, "no space left"},
+	} {
+		t.Run(test.mode, func(t *testing.T) {
+			h := newHost(t)
+			h.AddClaim(media, "first")
+			h.Annotate(db, wellknown.Backup, test.mode)
+			h.backUp()
+			h.WriteNote("second", db, media)
+			testkit.WriteFile(t, filepath.Join(h.Dir(media), "larger"), "so that db is stored first")
+			h.FailRestic("backup*claims/shop/db", 1, "can not obtain extended attribute user.a for /"+test.name)
+
+			h.backUp()
+			if calls := h.ResticCalls(); slices.Contains(calls, "prune") {
+				t.Errorf("got the calls %q, want no prune", calls)
+			}
+			h.wantBackedUp("first", db)
+			h.wantBackedUp("second", media)
+			h.wantFailure(h.part(db).Failure, "restic has failed on this volume")
+			if hint := h.part(db).Failure.Hint; hint != "" {
+				t.Errorf("got the storage's remedy %q", hint)
+			}
+		})
+	}
+}
+
+func TestFailedStorageEndsTheRunAtTheFirstVolume(t *testing.T) {
 	h := newHost(t)
 	h.AddClaim(media, "first")
-	h.Annotate(db, wellknown.Backup, wellknown.BackupLive)
 	h.backUp()
-	h.WriteNote("second", db, media)
-	testkit.WriteFile(t, filepath.Join(h.Dir(media), "larger"), "so that db is stored first")
-	h.FailRestic("backup*claims/shop/db", 1, "download cap exceeded")
+	h.FailRestic("backup*", 1, "dial tcp: connection refused")
+	_, err := h.run(Config{Scheduled: true})
+	backuphost.WantError(t, err, restic.ErrUnreachable.Error())
+	if uploads := slices.DeleteFunc(h.ResticCalls(), func(call string) bool { return call != "backup" }); len(uploads) != 2 {
+		t.Errorf("got %d uploads, want one volume and the probe", len(uploads))
+	}
+}
 
-	h.mustRun(Config{})
-	h.wantRuns(1) // The retention has removed the first run.
-	h.wantBackedUp("first", db)
-	h.wantBackedUp("second", media)
-	h.wantFailure(h.part(db).Failure, "download cap exceeded")
+func TestFailingClaimsOfANamespaceShareOneProbe(t *testing.T) {
+	h := newHost(t)
+	h.AddClaim(media, "first")
+	h.FailRestic("backup*claims/shop/*", 1, "daily cap exceeded")
+	h.backUp()
+	if snapshots := h.Restic("snapshots", "--no-lock"); strings.Count(snapshots, catalog.DraftDir+"/probe") != 1 {
+		t.Errorf("want one probe among the snapshots:\n%s", snapshots)
+	}
 }
 
 func TestLiveVolumeThatFillsTheStorageGetsASecondAttempt(t *testing.T) {
@@ -159,7 +196,7 @@ func TestLiveVolumeThatFillsTheStorageGetsASecondAttempt(t *testing.T) {
 	pruned := filepath.Join(t.TempDir(), "pruned")
 	h.HookRestic(`case "$*" in
 		prune*) touch ` + pruned + `;;
-		backup*claims/shop/db) [ -e ` + pruned + ` ] || { echo "no space left on device" >&2; exit 1; };;
+		backup*claims/shop/db|backup*probe) [ -e ` + pruned + ` ] || { echo "no space left on device" >&2; exit 1; };;
 	esac`)
 	h.backUp()
 	h.wantBackedUp("second", db)
