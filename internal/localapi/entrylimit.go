@@ -52,9 +52,9 @@ func countEntries(v reflect.Value) int {
 	case reflect.Pointer:
 		return countEntries(v.Elem())
 	case reflect.Struct:
-		for i := range v.NumField() {
+		for _, field := range v.Fields() {
 			// Unexported fields belong to scalars such as times and quantities.
-			if field := v.Field(i); field.CanInterface() && !isManagedFields(field) {
+			if field.CanInterface() && !isManagedFields(field) {
 				count += countEntries(field)
 			}
 		}
