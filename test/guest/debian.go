@@ -21,6 +21,9 @@ var (
 	diskScript string
 )
 
+// HostAddress is the address at which a Debian machine reaches DebianConfig.HostPorts.
+const HostAddress = "10.0.2.100"
+
 // DebianConfig describes a machine that runs Debian.
 type DebianConfig struct {
 	// Dir holds the disk and the console log. It must exist.
@@ -32,6 +35,8 @@ type DebianConfig struct {
 	Packages []string
 	// KernelArgs are added to the kernel's command line, such as systemd.mask=firewalld.service.
 	KernelArgs []string
+	// HostPorts are TCP ports on the host's loopback address that the machine reaches at HostAddress.
+	HostPorts []int
 	// Arch is amd64, the default, or arm64. An arm64 machine has neither AppArmor nor firewalld.
 	Arch string
 	// CPUs defaults to 2, and MemoryMiB to 3072. The machine has no swap.
@@ -100,8 +105,7 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 	m.qemuArgs = []string{
 		// The kernel has NVMe and ext4 built in, so it needs no initramfs.
 		"-drive", "if=none,id=root," + driveOptions + disk, "-device", "nvme,drive=root,serial=root",
-		// With restrict, no packet reaches the host or its network.
-		"-netdev", "user,id=uplink,restrict=on,ipv6=off", "-device", "virtio-net-pci,netdev=uplink,romfile=",
+		"-netdev", uplink(cfg.HostPorts), "-device", "virtio-net-pci,netdev=uplink,romfile=",
 	}
 	m.kernelArgs = append([]string{
 		"root=/dev/nvme0n1", "rootwait", "rw",
@@ -111,6 +115,17 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 		"systemd.show_status=error", "systemd.mask=getty.target",
 	}, cfg.KernelArgs...)
 	return m, nil
+}
+
+// uplink returns QEMU's options for a network from which no packet reaches the host or its network,
+// except connections to hostPorts.
+func uplink(hostPorts []int) string {
+	options := []string{"user,id=uplink,restrict=on,ipv6=off"}
+	for _, port := range hostPorts {
+		// QEMU runs a command for each connection. It would connect to an address only once.
+		options = append(options, fmt.Sprintf("guestfwd=tcp:%s:%d-cmd:busybox nc 127.0.0.1 %[2]d", HostAddress, port))
+	}
+	return strings.Join(options, ",")
 }
 
 // fetchDebian returns a tar file of Debian's root file system with the modules of k. It creates the
