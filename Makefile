@@ -165,7 +165,7 @@ triplet-arm64 := aarch64-linux-gnu
 LAYERS            := unit integration+lifetime guest e2e
 needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.9.0)
 needs-lifetime    := build $(RELEASES)
-needs-guest       := build images $(NFPM)
+needs-guest       := build images $(NFPM) $(addprefix $(BIN)/tools/,controlplane upstream-kubelet)
 needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
 
 test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over three hours on two cores (root; LAYERS=, RESUME=1)
