@@ -19,37 +19,46 @@ var errRevoked = errors.New("the credentials were revoked")
 // user is the identity of a request's sender.
 type user = delegatedauth.User
 
-// withAuth passes only authenticated and authorized requests to handler. Its error responses match
-// the upstream kubelet's.
+// withAuth passes only authenticated and authorized requests to handler.
 func (s *Server) withAuth(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who, err := s.authenticate(r)
-		if err == nil && s.cfg.Admit != nil && !s.cfg.Admit(r, who) {
-			err = errRevoked
+		isAllowed := false
+		s.sessions.run(w, bySource(r), func() { isAllowed = s.checkAccess(w, r) })
+		if isAllowed {
+			handler.ServeHTTP(w, r)
 		}
-		if err != nil {
-			s.log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
-			http.Error(w, "Unauthorized", http.StatusUnauthorized)
-			return
-		}
-		verb, subresources := attributes(r.Method, r.URL.Path)
-		for _, subresource := range subresources {
-			ok, err := s.authorize(r.Context(), who, verb, subresource)
-			if err != nil {
-				s.log.Warn("cannot review access", "user", who.Username, "err", err)
-				http.Error(w, fmt.Sprintf("Authorization error (user=%s, verb=%s, resource=nodes, subresource=%s)",
-					who.Username, verb, subresource), http.StatusInternalServerError)
-				return
-			}
-			if ok {
-				handler.ServeHTTP(w, r)
-				return
-			}
-		}
-		s.log.Debug("rejected unauthorized request", "path", r.URL.Path, "user", who.Username, "verb", verb)
-		http.Error(w, fmt.Sprintf("Forbidden (user=%s, verb=%s, resource=nodes, subresource(s)=%v)\n",
-			who.Username, verb, subresources), http.StatusForbidden)
 	})
+}
+
+// checkAccess reports whether a request is authenticated and authorized. If not, it writes the same error response as
+// the upstream kubelet.
+func (s *Server) checkAccess(w http.ResponseWriter, r *http.Request) bool {
+	who, err := s.authenticate(r)
+	if err == nil && s.cfg.Admit != nil && !s.cfg.Admit(r, who) {
+		err = errRevoked
+	}
+	if err != nil {
+		s.log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
+		http.Error(w, "Unauthorized", http.StatusUnauthorized)
+		return false
+	}
+	verb, subresources := attributes(r.Method, r.URL.Path)
+	for _, subresource := range subresources {
+		ok, err := s.authorize(r.Context(), who, verb, subresource)
+		if err != nil {
+			s.log.Warn("cannot review access", "user", who.Username, "err", err)
+			http.Error(w, fmt.Sprintf("Authorization error (user=%s, verb=%s, resource=nodes, subresource=%s)",
+				who.Username, verb, subresource), http.StatusInternalServerError)
+			return false
+		}
+		if ok {
+			return true
+		}
+	}
+	s.log.Debug("rejected unauthorized request", "path", r.URL.Path, "user", who.Username, "verb", verb)
+	http.Error(w, fmt.Sprintf("Forbidden (user=%s, verb=%s, resource=nodes, subresource(s)=%v)\n",
+		who.Username, verb, subresources), http.StatusForbidden)
+	return false
 }
 
 // errNoCredentials is wrapped by authenticate's error for a request with neither a certificate nor

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,34 +14,88 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	v1 "k8s.io/api/core/v1"
 )
 
 func TestTooManyRequests(t *testing.T) {
-	s := sessions{idle: make(chan struct{})}
+	s := newSessions()
 	for i := range maxRequests {
-		if why := s.enter(); why != "" {
+		if why := s.enter(party{}); why != "" {
 			t.Fatalf("request %d: %s", i, why)
 		}
 	}
-	if s.enter() == "" {
+	if s.enter(party{}) == "" {
 		t.Errorf("request %d was let in", maxRequests+1)
 	}
-	s.leave()
-	if why := s.enter(); why != "" {
+	s.leave(party{})
+	if why := s.enter(party{}); why != "" {
 		t.Errorf("after another one's end: %s", why)
 	}
 	s.close()
 	for range maxRequests {
-		if s.enter() == "" {
+		if s.enter(party{}) == "" {
 			t.Fatal("a request was let in after close")
 		}
-		s.leave()
+		s.leave(party{})
 	}
 	<-s.idle
 }
 
+// blockedPods blocks each request for a pod of the namespace "busy" until release is closed.
+type blockedPods struct {
+	pods
+	entered chan<- struct{}
+	release <-chan struct{}
+}
+
+func (b blockedPods) PodByName(namespace, name string) (*v1.Pod, bool) {
+	if namespace == "busy" {
+		b.entered <- struct{}{}
+		<-b.release
+	}
+	return b.pods.PodByName(namespace, name)
+}
+
+func TestOneNamespaceCannotOccupyAllRequests(t *testing.T) {
+	entered, release := make(chan struct{}, 2*maxRequests), make(chan struct{})
+	r := newRig(t, func(cfg *Config) { cfg.Pods = blockedPods{cfg.Pods, entered, release} })
+	r.writeLog("web/app/1.log", "")
+	client := r.client()
+	client.Transport.(*http.Transport).ForceAttemptHTTP2 = true // It saves a handshake for each request.
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	defer close(release)
+
+	// isAdmitted starts a request that occupies its slot, and reports whether the request has got one.
+	isAdmitted := func() bool {
+		ended := make(chan struct{})
+		requests.Go(func() {
+			defer close(ended)
+			r.do(client, http.MethodGet, r.url+"/containerLogs/busy/web/app", "admin-token")
+		})
+		select {
+		case <-entered:
+			return true
+		case <-ended:
+			return false
+		}
+	}
+	admitted := 0
+	for admitted <= maxRequests && isAdmitted() {
+		admitted++
+	}
+	if admitted != maxRequests {
+		t.Errorf("the busy namespace got %d requests, want %d", admitted, maxRequests)
+	}
+	for _, path := range []string{"/containerLogs/default/web/app", "/metrics"} {
+		if code, body := r.get(path); code != http.StatusOK {
+			t.Errorf("GET %s = %d %q, want 200", path, code, body)
+		}
+	}
+}
+
 func TestTooManyConnections(t *testing.T) {
-	c := &conns{open: map[*conn]struct{}{}}
+	c := newConns()
 	var last *conn
 	for i := range maxConnections {
 		last = c.add(nopConn{})
@@ -51,15 +106,28 @@ func TestTooManyConnections(t *testing.T) {
 	if c.add(nopConn{}) != nil {
 		t.Errorf("connection %d was accepted", maxConnections+1)
 	}
-	if err := last.Close(); err != nil {
-		t.Fatal(err)
+	for range 3 { // Only the first call frees a slot.
+		if err := last.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if c.add(nopConn{}) == nil {
 		t.Error("a connection was rejected after another one's end")
 	}
+	if c.add(nopConn{}) != nil {
+		t.Error("one connection has freed several slots")
+	}
+	if c.add(nopConn{host: 1}) == nil {
+		t.Error("a connection from another address was rejected")
+	}
 }
 
-type nopConn struct{ net.Conn }
+type nopConn struct {
+	net.Conn
+	host byte
+}
+
+func (c nopConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host), Port: 1} }
 
 func (nopConn) Close() error { return nil }
 
@@ -88,7 +156,7 @@ func TestLargeHeader(t *testing.T) {
 // HTTP server.
 func TestIdleSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &conns{open: map[*conn]struct{}{}}
+		c := newConns()
 		var closed [3]atomic.Bool
 		var ends []*conn
 		for i := range closed {

@@ -36,7 +36,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// Request limits, as in the upstream kubelet.
+// Limits on the duration and size of a request.
 const (
 	idleTimeout     = 90 * time.Second
 	requestTimeout  = 4 * time.Hour // the longest that a log can be followed
@@ -45,8 +45,13 @@ const (
 
 	maxHeaderBytes = 1 << 20 // includes the command of /exec
 	maxBodyBytes   = 1 << 20 // no endpoint reads a large body
-	maxRequests    = 1000    // concurrent, including followed logs and streaming sessions
-	maxConnections = 4000    // concurrent, across all listeners, authenticated or not
+)
+
+// Limits on the concurrency of one client, across all listeners. All clients together get twice as much. The upstream
+// kubelet has no such limits, so one client must not be able to lock out the others by reaching them.
+const (
+	maxRequests    = 1000 // of a party, including followed logs and streaming sessions
+	maxConnections = 4000 // of a source address, authenticated or not
 )
 
 // pods provides the node's pods with their last status. Neither side modifies the results.
@@ -146,7 +151,7 @@ type Server struct {
 
 	metrics  *metrics
 	checks   *checkMetrics
-	sessions sessions
+	sessions *sessions
 }
 
 // New returns a Server. It does nothing until Run is called.
@@ -165,7 +170,7 @@ func New(cfg Config) *Server {
 		}),
 		metrics:  newMetrics(cfg.Registerer),
 		checks:   newCheckMetrics(),
-		sessions: sessions{idle: make(chan struct{})},
+		sessions: newSessions(),
 	}
 }
 
@@ -178,14 +183,14 @@ func (s *Server) Run(ctx context.Context) error {
 		defer goruntime.SetBlockProfileRate(0)
 	}
 
-	conns := &conns{open: map[*conn]struct{}{}}
-	apiRoutes := s.routes(s.authenticatedRoutes())
+	conns := newConns()
+	apiRoutes := s.sessions.count(byNamespace, s.routes(s.authenticatedRoutes()))
 	apiHandler := s.withAuth(mux(apiRoutes...))
-	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(apiHandler)))
+	api := s.httpServer(base, s.metrics.count("readwrite", apiHandler))
 	api.TLSConfig = s.tlsConfig()
 	api.ConnState = conns.state
-	readOnlyHandler := mux(s.routes(disabledDebugRoutes())...)
-	readOnly := s.httpServer(base, s.metrics.count("readonly", s.sessions.count(readOnlyHandler)))
+	readOnlyHandler := mux(s.sessions.count(bySource, s.routes(disabledDebugRoutes()))...)
+	readOnly := s.httpServer(base, s.metrics.count("readonly", readOnlyHandler))
 	servers := []*http.Server{api, readOnly}
 	failed := make(chan error, len(s.cfg.Listeners)+len(s.cfg.ReadOnly)+1) // one slot per listener
 	var wg sync.WaitGroup

@@ -5,50 +5,82 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fairshare"
 )
+
+// A party is a group of requests that share the limit of one client. A request that is not authorized belongs to its
+// source address, because its sender can put any namespace in the path. An authorized request usually comes from the
+// API server on behalf of a user, so it belongs to the namespace of its pod. The authorized requests that address no
+// pod, such as those for metrics, are the zero party.
+type party struct {
+	source    netip.Addr
+	namespace string
+}
+
+func bySource(r *http.Request) party { return party{source: fairshare.Source(r.RemoteAddr)} }
+
+// byNamespace needs a request that a route has matched.
+func byNamespace(r *http.Request) party { return party{namespace: r.PathValue("namespace")} }
 
 // sessions counts the requests in flight, including those that hijacked their connection.
 type sessions struct {
-	idle chan struct{} // closed after close is called and the last request ends
+	idle  chan struct{} // closed after close is called and the last request ends
+	slots *fairshare.Pool[party]
 
 	mu       sync.Mutex // guards the fields below
 	inFlight int
 	closed   bool
 }
 
-// count passes requests to handler until close is called.
-func (s *sessions) count(handler http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if reason := s.enter(); reason != "" {
-			w.Header().Set("Retry-After", "1")
-			http.Error(w, reason, http.StatusServiceUnavailable)
-			return
-		}
-		defer s.leave()
-		handler.ServeHTTP(w, r)
-	})
+func newSessions() *sessions {
+	return &sessions{idle: make(chan struct{}), slots: fairshare.New[party](maxRequests)}
+}
+
+// count returns the routes with handlers that occupy a slot of the request's party.
+func (s *sessions) count(partyOf func(*http.Request) party, routes []route) []route {
+	var counted []route
+	for _, inner := range routes {
+		counted = append(counted, route{inner.pattern, inner.methods, func(w http.ResponseWriter, r *http.Request) {
+			s.run(w, partyOf(r), func() { inner.handler(w, r) })
+		}})
+	}
+	return counted
+}
+
+// run calls serve in a slot of the party. If the party gets no slot, or close was called, run responds with an error.
+func (s *sessions) run(w http.ResponseWriter, p party, serve func()) {
+	if reason := s.enter(p); reason != "" {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, reason, http.StatusServiceUnavailable)
+		return
+	}
+	defer s.leave(p)
+	serve()
 }
 
 // enter admits a request, or returns the reason for rejecting it.
-func (s *sessions) enter() (reason string) {
+func (s *sessions) enter(p party) (reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.closed:
+	if s.closed {
 		return "the kubelet is stopping"
-	case s.inFlight >= maxRequests:
+	}
+	if !s.slots.Acquire(p) {
 		return "too many concurrent requests: try again later"
 	}
 	s.inFlight++
 	return ""
 }
 
-func (s *sessions) leave() {
+func (s *sessions) leave(p party) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.slots.Release(p)
 	s.inFlight--
 	if s.closed && s.inFlight == 0 {
 		close(s.idle)
@@ -67,8 +99,14 @@ func (s *sessions) close() {
 
 // conns tracks open connections, so that hijacked and idle ones can be closed.
 type conns struct {
+	slots *fairshare.Pool[netip.Addr]
+
 	mu   sync.Mutex // guards open
 	open map[*conn]struct{}
+}
+
+func newConns() *conns {
+	return &conns{slots: fairshare.New[netip.Addr](maxConnections), open: map[*conn]struct{}{}}
 }
 
 // listener adds accepted connections to its tracker, and closes those over the limit.
@@ -91,16 +129,27 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add tracks a connection, or returns nil if the limit is reached.
+// add tracks a connection, or returns nil if its source address gets no slot.
 func (c *conns) add(raw net.Conn) *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.open) >= maxConnections {
+	source := fairshare.Source(raw.RemoteAddr().String())
+	if !c.slots.Acquire(source) {
 		return nil
 	}
-	added := &conn{Conn: raw, tracker: c}
+	added := &conn{Conn: raw, tracker: c, source: source}
 	c.open[added] = struct{}{}
 	return added
+}
+
+// remove stops tracking a connection. It may be called more than once for the same connection.
+func (c *conns) remove(closed *conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, ok := c.open[closed]; ok {
+		delete(c.open, closed)
+		c.slots.Release(closed.source)
+	}
 }
 
 func (c *conns) closeAll() {
@@ -159,6 +208,7 @@ func (c *conns) closeBefore(cutoff time.Time) {
 type conn struct {
 	net.Conn
 	tracker    *conns
+	source     netip.Addr
 	hijacked   atomic.Bool  // the connection carries a streaming session
 	lastActive atomic.Int64 // Unix time in nanoseconds
 }
@@ -185,8 +235,6 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	c.tracker.mu.Lock()
-	delete(c.tracker.open, c)
-	c.tracker.mu.Unlock()
+	c.tracker.remove(c)
 	return c.Conn.Close()
 }

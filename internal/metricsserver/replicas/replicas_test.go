@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
@@ -96,6 +97,31 @@ func TestOwnership(t *testing.T) {
 	}
 	if min(shares["a"], shares["b"], shares["c"]) < 900 {
 		t.Errorf("shares: %v", shares)
+	}
+}
+
+func TestOneAddressCannotOccupyAllStreams(t *testing.T) {
+	s := startLease(t).newSet(t, "one", time.Hour)
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	testkit.Must(t, err)
+	testkit.Run(t, func(ctx context.Context) error { s.serve(ctx, listener); return nil })
+	dial := func(from string) net.Conn {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
+		conn, err := dialer.DialContext(t.Context(), "tcp", listener.Addr().String())
+		testkit.Must(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		return conn
+	}
+	for range 2 * maxFollowers {
+		dial("127.0.0.2")
+	}
+
+	// In TLS 1.3, the client's handshake ends before the server checks the client's certificate.
+	conn := tls.Client(dial("127.0.0.3"), s.identity.tlsConfig(func(id) bool { return true }))
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if err := conn.HandshakeContext(ctx); err != nil {
+		t.Errorf("the handshake from another address: %v", err)
 	}
 }
 

@@ -5,18 +5,18 @@ import (
 	"crypto/tls"
 	"encoding/gob"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
+	"github.com/holdfast-dev/holdfast/internal/lib/fairshare"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
 const (
-	// maxFollowers limits the concurrent connections of followers, the replicas that receive this replica's
-	// stream. Unauthenticated handshakes count too.
+	// maxFollowers limits the concurrent connections from one address. Followers are the replicas that receive this
+	// replica's stream, but the unauthenticated handshakes of any pod count too.
 	maxFollowers = 64
 	// batchRecords limits a batch, and with it the buffers at both ends.
 	batchRecords = 64
@@ -59,16 +59,20 @@ func (s *Set) serve(ctx context.Context, listener net.Listener) {
 		_ = listener.Close() // unblocks Accept
 	})
 	config := s.identity.tlsConfig(s.isMember)
-	slots := semaphore.NewWeighted(maxFollowers)
-	for slots.Acquire(ctx, 1) == nil {
+	slots := fairshare.New[netip.Addr](maxFollowers)
+	for ctx.Err() == nil {
 		socket, err := listener.Accept()
 		if err != nil {
-			slots.Release(1)
 			retry.Sleep(ctx, s.heartbeat)
 			continue
 		}
+		source := fairshare.Source(socket.RemoteAddr().String())
+		if !slots.Acquire(source) {
+			_ = socket.Close() // nothing was written
+			continue
+		}
 		streams.Go(func() {
-			defer slots.Release(1)
+			defer slots.Release(source)
 			closeSocket := closeWith(ctx, socket)
 			defer closeSocket()
 			err := s.send(ctx, tls.Server(socket, config))

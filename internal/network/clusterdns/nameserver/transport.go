@@ -10,14 +10,16 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fairshare"
 )
 
 const (
 	// maxForwards and maxConnections bound the server's memory. Queries for
 	// cluster names do not count against maxForwards, so they are answered even
-	// while the upstream resolvers are unreachable. One client gets at most half of each; see slotPool.
-	maxForwards    = 256
-	maxConnections = 128
+	// while the upstream resolvers are unreachable. Both are the limits of a single client; see [fairshare.Pool].
+	maxForwards    = 128
+	maxConnections = 64
 	// idleTimeout is how long a TCP client may take to send a query.
 	idleTimeout = 5 * time.Second
 	// udpSize is the largest UDP message that the server reads or writes.
@@ -30,7 +32,7 @@ func (s *Server) serveUDP(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	inFlight := context.WithoutCancel(ctx)
-	slots := newSlotPool(maxForwards)
+	slots := fairshare.New[netip.Addr](maxForwards)
 	buf := make([]byte, udpSize)
 	for {
 		n, client, err := s.udp.ReadFromUDPAddrPort(buf)
@@ -45,13 +47,13 @@ func (s *Server) serveUDP(ctx context.Context) error {
 			s.respondUDP(e, client)
 			continue
 		}
-		if !slots.acquire(client.Addr()) {
+		if !slots.Acquire(client.Addr()) {
 			e.fail()
 			s.respondUDP(e, client)
 			continue
 		}
 		wg.Go(func() {
-			defer slots.release(client.Addr())
+			defer slots.Release(client.Addr())
 			s.resolver.finish(inFlight, e)
 			s.respondUDP(e, client)
 		})
@@ -69,20 +71,20 @@ func (s *Server) respondUDP(e *exchange, client netip.AddrPort) {
 func (s *Server) serveTCP(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := newSlotPool(maxConnections)
+	slots := fairshare.New[netip.Addr](maxConnections)
 	for {
 		conn, err := s.tcp.Accept()
 		if err != nil {
 			return fmt.Errorf("TCP socket: %w", err)
 		}
 		client := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-		if !s.cfg.PodSubnet.Contains(client) || !slots.acquire(client) {
+		if !s.cfg.PodSubnet.Contains(client) || !slots.Acquire(client) {
 			_ = conn.Close() // nothing was written
 			continue
 		}
 		wg.Go(func() {
 			defer conn.Close()
-			defer slots.release(client)
+			defer slots.Release(client)
 			s.serveConn(ctx, conn, client)
 		})
 	}

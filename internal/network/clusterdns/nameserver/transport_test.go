@@ -63,7 +63,7 @@ func TestOnePodCannotOccupyAllForwards(t *testing.T) {
 	go func() { _ = resolver.ActivateAndServe() }()
 
 	flood, busy := dial("udp", busyPod), dial("udp", busyPod)
-	for range maxForwards {
+	for range 2 * maxForwards {
 		testkit.Must(t, flood.WriteMsg(newQuery("slow.test. A")))
 		// The server reads queries in order, so this response shows that it has read the previous query.
 		if got := rcodeOf(t, busy, "web.ns.svc.cluster.local. A"); got != "NOERROR" {
@@ -79,35 +79,15 @@ func TestOnePodCannotOccupyAllConnections(t *testing.T) {
 	dial := startServer(t, startUpstream(t, dns.RcodeSuccess))
 	const question = "web.ns.svc.cluster.local. A"
 	served := 0
-	for range maxConnections {
+	for range 2 * maxConnections {
 		if rcodeOf(t, dial("tcp", busyPod), question) == "NOERROR" {
 			served++
 		}
 	}
-	if served == 0 || served == maxConnections {
-		t.Errorf("the busy pod got %d of %d connections, want a part", served, maxConnections)
+	if served != maxConnections {
+		t.Errorf("the busy pod got %d connections, want %d", served, maxConnections)
 	}
 	if got := rcodeOf(t, dial("tcp", otherPod), question); got != "NOERROR" {
 		t.Errorf("the other pod got %s", got)
-	}
-}
-
-func TestBusyClientsLeaveAShareOfTheSlots(t *testing.T) {
-	const size, clients = 100, 9
-	pool := newSlotPool(size)
-	// In each round, the work of each client ends, and the client takes all slots that it can get.
-	for range 20 {
-		for i := range byte(clients) {
-			client := netip.AddrFrom4([4]byte{10, 0, 0, i})
-			for range pool.held[client] {
-				pool.release(client)
-			}
-			for range size {
-				pool.acquire(client)
-			}
-		}
-	}
-	if want := size / (clients + 1) / 2; pool.free < want {
-		t.Errorf("%d slots are free, want at least %d; the clients hold %v", pool.free, want, pool.held)
 	}
 }
