@@ -104,16 +104,9 @@ func trashOn(in *pool, pools []*pool) (trash []*volume) {
 	return trash
 }
 
-// splitByNamespace separates the deleted volumes of one namespace from the others.
-func splitByNamespace(trash []*volume, namespace string) (own, others []*volume) {
-	for _, v := range trash {
-		if namespaceOf(v.dir) == namespace {
-			own = append(own, v)
-		} else {
-			others = append(others, v)
-		}
-	}
-	return own, others
+// inNamespace returns the deleted volumes of one namespace.
+func inNamespace(trash []*volume, namespace string) []*volume {
+	return slices.DeleteFunc(slices.Clone(trash), func(v *volume) bool { return namespaceOf(v.dir) != namespace })
 }
 
 func namespaceOf(dir *dirpool.Volume) string {
@@ -127,8 +120,7 @@ func firstToYield(trash []*volume) []*volume {
 	last := slices.MaxFunc(trash, func(a, b *volume) int {
 		return cmp.Or(a.dir.Created.Compare(b.dir.Created), a.dir.Deleted.Compare(b.dir.Deleted))
 	})
-	own, _ := splitByNamespace(trash, namespaceOf(last.dir))
-	return own
+	return inNamespace(trash, namespaceOf(last.dir))
 }
 
 // spareBytes returns the free bytes of a pool's filesystem that can be used without erasing the trash.
@@ -148,23 +140,19 @@ func TrashReserve(size int64, evictionThreshold func(size int64) int64) int64 {
 }
 
 // makeSpace prepares the allocation of that many bytes for an image file of a namespace. If the pool cannot spare
-// them, it starts erasing the oldest deleted volume of that namespace, and returns errStale so that a later sync tries
-// again. It rejects an allocation that would make relievePressure erase the deleted volumes of other namespaces.
+// them, it starts erasing a deleted volume, and returns errStale so that a later sync tries again. The namespace's own
+// trash is erased first. After that, the trash yields as it would to a pod that writes as many bytes.
 func (p *Provisioner) makeSpace(in *pool, pools []*pool, namespace string, bytes int64) error {
-	shortage := bytes - p.spareBytes(in)
-	if shortage <= 0 {
+	if bytes <= p.spareBytes(in) {
 		return nil
 	}
-	own, others := splitByNamespace(trashOn(in, pools), namespace)
-	for _, v := range own {
-		shortage = max(0, shortage-footprint(v.dir, in.Filesystem))
-	}
-	if shortage > 0 && len(others) > 0 {
-		return fmt.Errorf("%s has no space for another %s while it keeps deleted volumes of other namespaces: request less, wait until they expire, or wipe them",
-			in.HostDir, quantity(bytes))
+	trash := trashOn(in, pools)
+	candidates := inNamespace(trash, namespace)
+	if len(candidates) == 0 && len(trash) > 0 {
+		candidates = firstToYield(trash)
 	}
 
-	erasing, err := p.expireOldest(in, pools, own)
+	erasing, err := p.expireOldest(in, pools, candidates)
 	if err != nil {
 		return err
 	}

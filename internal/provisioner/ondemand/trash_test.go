@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -61,28 +60,29 @@ func TestShortageCostsTheNamespaceThatCameLast(t *testing.T) {
 	}
 }
 
-func TestImageErasesOnlyTheTrashOfItsNamespace(t *testing.T) {
+func TestImageErasesTheTrashOfItsNamespaceFirst(t *testing.T) {
 	// Of the 40 MiB that are free, 22 can be spared.
 	for name, test := range map[string]struct {
 		trash      []string
 		mib        int64
 		wantErased []string
-		isRejected bool
 	}{
-		"it fits":                     {trash: []string{"owner/db", "user/own"}, mib: 22},
-		"its own trash suffices":      {trash: []string{"owner/db", "user/own"}, mib: 32, wantErased: []string{"pvc-own"}},
-		"its own trash is too little": {trash: []string{"owner/db", "user/own"}, mib: 33, isRejected: true},
-		"it has no trash":             {trash: []string{"owner/db"}, mib: 23, isRejected: true},
-		"all trash is its own":        {trash: []string{"user/own"}, mib: 45, wantErased: []string{"pvc-own"}},
+		"it fits":                     {trash: []string{"db/old", "web/own"}, mib: 22},
+		"its own trash suffices":      {trash: []string{"db/old", "web/own", "db/new"}, mib: 32, wantErased: []string{"pvc-own"}},
+		"its own trash is too little": {trash: []string{"db/old", "web/own"}, mib: 33, wantErased: []string{"pvc-own"}},
+		"it has no trash":             {trash: []string{"db/old", "user/first", "user/second"}, mib: 23, wantErased: []string{"pvc-first"}},
 		"the trash is empty":          {mib: 35},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, in := trashOf(t, 40, test.trash...)
-			err := p.makeSpace(in, []*pool{in}, "user", test.mib*mebibyte)
+			err := p.makeSpace(in, []*pool{in}, "web", test.mib*mebibyte)
 			wantErased(t, in, test.wantErased...)
-			isRejected := err != nil && strings.Contains(err.Error(), "other namespaces")
-			if isRejected != test.isRejected || errors.Is(err, errStale) != (test.wantErased != nil) {
-				t.Errorf("got the error %v", err)
+			var want error
+			if test.wantErased != nil {
+				want = errStale
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("got the error %v, want %v", err, want)
 			}
 		})
 	}
