@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -77,7 +78,13 @@ func (e Edit) InTheWay() []manifest.Document {
 	})
 }
 
-// grantsOnlyOthers reports whether d is a role binding that no workload among docs needs. Its removal does not wait for
+// RBAC also knows service accounts as groups and as users.
+const (
+	serviceAccountsGroup     = "system:serviceaccounts"
+	serviceAccountUserPrefix = "system:serviceaccount:"
+)
+
+// grantsOnlyOthers reports whether d is a role binding that no pod of the application docs can need. Its removal does not wait for
 // a trial, which the user who loses the role may be able to prolong.
 func grantsOnlyOthers(d manifest.Document, docs []manifest.Document) bool {
 	var subjects []rbacv1.Subject
@@ -89,12 +96,31 @@ func grantsOnlyOthers(d manifest.Document, docs []manifest.Document) bool {
 	default:
 		return false
 	}
-	return !slices.ContainsFunc(docs, func(other manifest.Document) bool {
-		pod, _ := other.Pod()
-		return pod != nil && slices.ContainsFunc(subjects, func(s rbacv1.Subject) bool {
-			isInNamespace := cmp.Or(s.Namespace, d.Key.Namespace) == other.Key.Namespace
-			return s.Kind == rbacv1.ServiceAccountKind && isInNamespace && s.Name == cmp.Or(pod.Spec.ServiceAccountName, "default")
-		})
+	return !slices.ContainsFunc(subjects, func(s rbacv1.Subject) bool {
+		switch s.Kind {
+		case rbacv1.GroupKind:
+			return strings.HasPrefix(s.Name, serviceAccountsGroup) && s.Name != serviceAccountsGroup+":"+wellknown.AccountsNamespace
+		case rbacv1.ServiceAccountKind:
+			return hasAccount(docs, cmp.Or(s.Namespace, d.Key.Namespace), s.Name)
+		default:
+			account, isAccount := strings.CutPrefix(s.Name, serviceAccountUserPrefix)
+			namespace, name, _ := strings.Cut(account, ":")
+			return isAccount && hasAccount(docs, namespace, name)
+		}
+	})
+}
+
+// hasAccount reports whether a workload among docs uses a service account, or docs define the account, perhaps for the
+// pods of an operator or a chart. The accounts that "holdfast kubeconfig" gives to users are not for pods.
+func hasAccount(docs []manifest.Document, namespace, name string) bool {
+	return namespace != wellknown.AccountsNamespace && slices.ContainsFunc(docs, func(d manifest.Document) bool {
+		if d.Key.Namespace != namespace {
+			return false
+		}
+		if pod, _ := d.Pod(); pod != nil {
+			return name == cmp.Or(pod.Spec.ServiceAccountName, "default")
+		}
+		return d.Key.Group == "" && d.Key.Kind == rbacv1.ServiceAccountKind && d.Key.Name == name
 	})
 }
 

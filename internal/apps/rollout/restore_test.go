@@ -128,14 +128,29 @@ func TestRemovedWorkloadStaysWhileAServiceLeadsToIt(t *testing.T) {
 
 func TestRemovedBindingStaysOnlyForTheApplicationsPods(t *testing.T) {
 	const binding = "{apiVersion: rbac.authorization.k8s.io/v1, kind: %s, metadata: {name: b}, roleRef: {kind: ClusterRole, name: edit}, subjects: [%s]}"
+	const podAccount = "{apiVersion: v1, kind: ServiceAccount, metadata: {name: db}}"
+	const userAccount = "{apiVersion: v1, kind: ServiceAccount, metadata: {name: ann, namespace: holdfast-accounts}}"
 	for _, kind := range []string{"RoleBinding", "ClusterRoleBinding"} {
 		for subject, wantStay := range map[string]bool{
 			"{kind: ServiceAccount, namespace: default, name: default}": true,
 			"{kind: ServiceAccount, namespace: default, name: ann}":     false,
 			"{kind: ServiceAccount, namespace: other, name: default}":   false,
 			"{kind: User, name: default}":                               false,
+
+			"{kind: ServiceAccount, namespace: default, name: db}":   true,
+			"{kind: ServiceAccount, namespace: other, name: db}":     false,
+			"{kind: User, name: 'system:serviceaccount:default:db'}": true,
+			"{kind: Group, name: 'system:serviceaccounts'}":          true,
+			"{kind: Group, name: 'system:serviceaccounts:default'}":  true,
+			"{kind: Group, name: developers}":                        false,
+
+			"{kind: ServiceAccount, namespace: holdfast-accounts, name: ann}": false,
+			"{kind: Group, name: 'system:serviceaccounts:holdfast-accounts'}": false,
 		} {
-			e := Edit{Before: parse(t, web("web:1", "", ""), fmt.Sprintf(binding, kind, subject)), After: parse(t, web("web:2", "", ""))}
+			e := Edit{
+				Before: parse(t, web("web:1", "", ""), podAccount, userAccount, fmt.Sprintf(binding, kind, subject)),
+				After:  parse(t, web("web:2", "", ""), podAccount, userAccount),
+			}
 			if stays := len(e.InTheWay()) == 0; stays != wantStay {
 				t.Errorf("the %s of %s stays: got %t, want %t", kind, subject, stays, wantStay)
 			}
