@@ -121,3 +121,32 @@ func TestResizes(t *testing.T) {
 		}
 	}
 }
+
+// A pod can be resized between the two kubelets, also on a node that upstream has never run on.
+func TestResizesAreRecordedWithoutAResize(t *testing.T) {
+	pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "uid"}, Spec: v1.PodSpec{Containers: []v1.Container{{Name: "main"}}}}
+	r := Resizes{Root: t.TempDir(), Pods: func() []*v1.Pod { return []*v1.Pod{pod} }}
+	testkit.Must(t, r.save())
+	for _, name := range []string{allocatedFile, actuatedFile} {
+		if content, err := os.ReadFile(filepath.Join(r.Root, name)); err != nil || !strings.Contains(string(content), "main") {
+			t.Errorf("%s: got %s (%v), want the pod's container", name, content, err)
+		}
+	}
+}
+
+func TestActuatedContainersInheritThePodsLimits(t *testing.T) {
+	one, two := resource.MustParse("1"), resource.MustParse("2")
+	pod := &v1.Pod{Spec: v1.PodSpec{
+		Resources:  &v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceCPU: two, v1.ResourceMemory: resource.MustParse("1Gi")}},
+		Containers: []v1.Container{{Name: "main", Resources: v1.ResourceRequirements{Limits: v1.ResourceList{v1.ResourceCPU: one}}}},
+	}}
+	r := Resizes{Root: t.TempDir(), Pods: func() []*v1.Pod { return []*v1.Pod{pod} }}
+	testkit.Must(t, r.save())
+	for name, want := range map[string]string{allocatedFile: `{"cpu":"1"}`, actuatedFile: `{"cpu":"1","memory":"1Gi"}`} {
+		var file struct{ Data string }
+		content, err := os.ReadFile(filepath.Join(r.Root, name))
+		if err != nil || json.Unmarshal(content, &file) != nil || !strings.Contains(file.Data, `{"main":{"limits":`+want+`}}`) {
+			t.Errorf("%s: got %s (%v), want the limits %s", name, content, err, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -32,8 +33,9 @@ const (
 // With outdated records, upstream would repeat a resize, which may restart a container. So Resizes
 // removes the records while Holdfast runs.
 //
-// Without records, upstream assumes that every resize is complete, and rejects a running pod whose
-// resize does not fit. So Resizes writes the records when Holdfast stops.
+// Without records, upstream assumes that every resize is complete. It never applies such a resize, and
+// rejects a running pod whose resize does not fit. So Resizes writes the records whenever Holdfast
+// stops, because a pod can be resized before the next kubelet starts.
 type Resizes struct {
 	Root string
 	// Synced is closed once Pods is complete.
@@ -71,7 +73,6 @@ type podResources struct {
 func (r Resizes) save() error {
 	allocated := map[types.UID]podResources{}
 	actuated := map[types.UID]podResources{}
-	resizing := false
 	for _, pod := range r.Pods() {
 		if staticpod.IsStatic(pod) {
 			continue // A static pod is never resized.
@@ -79,17 +80,11 @@ func (r Resizes) save() error {
 		applied := pod
 		if hasCondition(pod, v1.PodResizeInProgress) {
 			applied = allocation.FromStatus(pod)
-			resizing = true
 		}
-		resizing = resizing || hasCondition(pod, v1.PodResizePending)
 		allocated[pod.UID] = resourcesOf(pod)
-		actuated[pod.UID] = resourcesOf(applied)
+		actuated[pod.UID] = resourcesOf(applied).withInheritedLimits()
 	}
 
-	if !resizing && !UsedByUpstream(r.Root) {
-		// Holdfast 0.2.0 rejects a root directory with these files, so they are not written needlessly.
-		return nil
-	}
 	if err := writeRecord(filepath.Join(r.Root, allocatedFile), allocated); err != nil {
 		return err
 	}
@@ -105,6 +100,28 @@ func resourcesOf(pod *v1.Pod) podResources {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		r.ContainerResources[c.Name] = c.Resources
 	}
+	return r
+}
+
+// withInheritedLimits gives each container the pod's limits of CPU and memory unless it has its own, as upstream
+// records them once it has applied them. Without them, upstream reports a resize in progress for good.
+func (r podResources) withInheritedLimits() podResources {
+	if r.PodLevelResources == nil {
+		return r
+	}
+	containers := map[string]v1.ResourceRequirements{}
+	for container, own := range r.ContainerResources {
+		limits := v1.ResourceList{}
+		maps.Copy(limits, own.Limits)
+		for _, name := range []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory} {
+			if limit, ok := r.PodLevelResources.Limits[name]; ok && limits.Name(name, "").IsZero() {
+				limits[name] = limit
+			}
+		}
+		own.Limits = limits
+		containers[container] = own
+	}
+	r.ContainerResources = containers
 	return r
 }
 
