@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -95,8 +96,9 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 		return "", err
 	}
 
+	previous := previousTerminationLog(existing, attempt)
 	for _, e := range existing {
-		if e.Name() == fmt.Sprint(attempt-1) {
+		if e.Name() == previous {
 			continue
 		}
 		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -110,6 +112,23 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 	}
 	err = file.Chmod(0o666) // undo the umask
 	return path, errors.Join(err, file.Close())
+}
+
+// previousTerminationLog returns the name of the file of the attempt before this one, or "". The upstream
+// kubelet gives these files random names, so after a switch that is the newest file.
+func previousTerminationLog(files []fs.DirEntry, attempt int32) string {
+	var newest string
+	var modified time.Time
+	for _, file := range files {
+		if file.Name() == fmt.Sprint(attempt-1) {
+			return file.Name()
+		}
+		info, err := file.Info()
+		if err == nil && file.Name() != fmt.Sprint(attempt) && info.ModTime().After(modified) {
+			newest, modified = file.Name(), info.ModTime()
+		}
+	}
+	return newest
 }
 
 // checkNames rejects names that are not a single path element.

@@ -5,8 +5,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/types"
@@ -85,6 +87,23 @@ func TestTerminationLog(t *testing.T) {
 	}
 	if got := read(t, outside); got != "keep" {
 		t.Errorf("the link was followed: %q", got)
+	}
+}
+
+func TestTerminationLogKeepsUpstreamsLastMessage(t *testing.T) {
+	f, root := newDirs(t)
+	dir := criconfig.ContainerDir(filepath.Join(root, "kubelet"), "u", "c")
+	for i, name := range []string{"1d0e77c2", "f3a95b10", "84c2e6ab"} {
+		testkit.WriteFile(t, filepath.Join(dir, name), "last words")
+		testkit.Must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Unix(int64(1000+i), 0)))
+	}
+	for i, want := range [][]string{{"3", "84c2e6ab"}, {"3", "4"}} {
+		_, err := f.TerminationLog("u", "c", int32(3+i))
+		testkit.Must(t, err)
+		got, err := fs.Glob(os.DirFS(dir), "*")
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("attempt %d: got %q (%v), want %q", 3+i, got, err, want)
+		}
 	}
 }
 
