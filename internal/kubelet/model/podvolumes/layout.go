@@ -41,6 +41,12 @@ func (l Layout) Ready(uid types.UID, id ID) string {
 	return filepath.Join(l.Pod(uid), "plugins", string(id.Kind), id.Dir, "ready")
 }
 
+// WrapperReady returns the ready marker that the upstream kubelet expects of a ConfigMap, Secret, projected or
+// downward API volume. Holdfast does not read it.
+func (l Layout) WrapperReady(uid types.UID, id ID) string {
+	return l.Ready(uid, ID{Kind: EmptyDir, Dir: "wrapped_" + id.Dir})
+}
+
 // Disk returns the global mount point, shared by all pods, of a device-backed local
 // PersistentVolume.
 func (l Layout) Disk(pv string) string {

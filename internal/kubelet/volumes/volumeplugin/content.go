@@ -34,6 +34,7 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 			return err
 		}
 		mode |= fs.ModeSetgid
+		h.markForUpstream(v)
 	}
 	if err := os.Chmod(dir, mode); err != nil {
 		return err
@@ -47,6 +48,19 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 		h.log.Debug("volume content written", "podUID", v.PodUID, "volume", v.Name)
 	}
 	return err
+}
+
+// markForUpstream writes the marker of the emptyDir in which the upstream kubelet keeps such files. Without it,
+// upstream would make them writable for the fsGroup after a switch, and programs reject a key with that mode.
+// The pod does not need the marker, so a full disk must not keep it from starting.
+func (h *Host) markForUpstream(v *podvolumes.Volume) {
+	ready := h.layout.WrapperReady(v.PodUID, v.ID)
+	if exists(ready) {
+		return
+	}
+	if err := writeMarker(ready, ""); err != nil {
+		h.log.Debug("cannot write the upstream kubelet's marker of a volume", "podUID", v.PodUID, "volume", v.Name, "err", err)
+	}
 }
 
 // makeNested creates the mount points for volumes nested in this one.

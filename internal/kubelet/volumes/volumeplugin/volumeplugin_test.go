@@ -215,6 +215,9 @@ func TestContent(t *testing.T) {
 			if got := content(t, filepath.Join(path, "key")); got != "2" || !fsgroup.Owns(filepath.Join(path, "key"), gid) {
 				t.Errorf("key = %q", got)
 			}
+			if !exists(filepath.Join(h.layout.Pod(uid), "plugins/kubernetes.io~empty-dir", "wrapped_"+v.Name, "ready")) {
+				t.Error("the marker is missing without which upstream makes the files writable for the group")
+			}
 			if n := len(mountsBelow(t, string(h.layout))); n > 1 {
 				t.Errorf("%d mounts", n)
 			}
