@@ -57,6 +57,8 @@ type agentConfig struct {
 	Cert, Key string
 	ClientCA  string // path of the CA that authenticates clients
 	Options   Options
+	// RuntimeOnly makes the process start containerd and exit.
+	RuntimeOnly bool
 }
 
 // runAgent runs an agent until it receives SIGTERM or its parent exits.
@@ -83,11 +85,36 @@ func runAgent(ctx context.Context, file string) error {
 	if err != nil {
 		return err
 	}
+	if cfg.RuntimeOnly {
+		return errors.Join(startRuntime(ctx, cfg, in), release())
+	}
 	a, err := newAgent(ctx, cfg, in)
 	if err != nil {
 		return errors.Join(err, release())
 	}
 	return errors.Join(a.run(ctx), release())
+}
+
+// startRuntime returns once containerd is ready, and leaves it running.
+func startRuntime(ctx context.Context, cfg agentConfig, in *instance.Instance) error {
+	host := newHost(cfg, in, slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- host.Run(ctx) }()
+	select {
+	case <-host.Ready():
+		cancel()
+		return <-done
+	case err := <-done:
+		return err
+	}
+}
+
+func newHost(cfg agentConfig, in *instance.Instance, log *slog.Logger) *runtimehost.Host {
+	hostCfg := hostConfig(in, log.With("component", "runtime"))
+	hostCfg.RuntimeDir = cfg.RuntimeDir
+	return runtimehost.New(hostCfg)
 }
 
 // An agent holds the components of a joined node.
@@ -104,9 +131,7 @@ func newAgent(ctx context.Context, cfg agentConfig, in *instance.Instance) (*age
 		level = slog.LevelDebug
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
-	hostCfg := hostConfig(in, log.With("component", "runtime"))
-	hostCfg.RuntimeDir = cfg.RuntimeDir
-	a := &agent{host: runtimehost.New(hostCfg)}
+	a := &agent{host: newHost(cfg, in, log)}
 	if kept := cfg.Options.Checkpoint; kept != nil {
 		kept.Dir = cmp.Or(kept.Dir, in.Path("checkpoint"))
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -121,7 +122,7 @@ func (n *Node) KillRuntime() {
 }
 
 // Reboot simulates a power cut: it kills the agent, containerd, shims and containers, unmounts
-// everything, and discards kernel and /run state. StartAgent is the next boot.
+// everything, and discards cgroups, links and /run. StartAgent or StartRuntime is the next boot.
 func (n *Node) Reboot() {
 	n.t.Helper()
 	if n.life.agent != nil {
@@ -138,6 +139,10 @@ func (n *Node) Reboot() {
 		})
 	}
 	n.must("clear /run", mounttree.Remove(n.Instance.Run()))
+	n.Eventually("the node's cgroups are removed", func(context.Context) (bool, error) {
+		err := n.removeCgroups()
+		return err == nil, err
+	})
 	results, err := filepath.Glob("/var/lib/cni/results/holdfast-" + n.Instance.ID + "-*")
 	n.must("find the CNI results", err)
 	for _, file := range results {
@@ -147,6 +152,31 @@ func (n *Node) Reboot() {
 	if out, err := exec.CommandContext(n.t.Context(), "ip", "link", "delete", n.Instance.Bridge()).CombinedOutput(); err != nil {
 		n.t.Fatalf("remove the bridge: %v: %s", err, out)
 	}
+}
+
+// removeCgroups removes the node's cgroups from each v1 or v2 hierarchy. The kernel rejects that until their
+// last process has exited.
+func (n *Node) removeCgroups() error {
+	v1, _ := filepath.Glob("/sys/fs/cgroup/*" + n.Instance.CgroupParent()) // the patterns are valid
+	v2, _ := filepath.Glob("/sys/fs/cgroup" + n.Instance.CgroupParent())
+	for _, root := range slices.Concat(v1, v2) {
+		var dirs []string
+		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.IsDir() {
+				dirs = append(dirs, path)
+			}
+			return err
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a v1 hierarchy can have several names
+			return err
+		}
+		for _, dir := range slices.Backward(dirs) {
+			if err := os.Remove(dir); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // AwaitNoLeaks waits until the host holds resources of the given pods only.

@@ -30,6 +30,19 @@ type process struct {
 // StartAgent starts the agent, which must not be running. It does not wait for readiness.
 func (n *Node) StartAgent() {
 	n.t.Helper()
+	n.life.agent = n.startProcess(false)
+}
+
+// StartRuntime starts only containerd and the pod network, and waits until they are ready. Another
+// kubelet needs that after a Reboot. The agent must not be running.
+func (n *Node) StartRuntime() {
+	n.t.Helper()
+	p := n.startProcess(true)
+	n.must("start the runtime", <-p.done)
+}
+
+func (n *Node) startProcess(runtimeOnly bool) *process {
+	n.t.Helper()
 	if n.life.agent != nil {
 		n.t.Fatal("the agent is already running")
 	}
@@ -42,7 +55,7 @@ func (n *Node) StartAgent() {
 	data, err := json.Marshal(agentConfig{
 		Bootstrap: bootstrap,
 		Name:      n.Name, Root: n.Instance.Root, RuntimeDir: testenv.RuntimeDir(n.t), Kubeconfig: n.kubeconfig,
-		Cert: cert, Key: key, ClientCA: n.CAFile(), Options: n.Options,
+		Cert: cert, Key: key, ClientCA: n.CAFile(), Options: n.Options, RuntimeOnly: runtimeOnly,
 	})
 	n.must("configuration of the agent", err)
 	file := n.Instance.Path("joined.json")
@@ -58,8 +71,8 @@ func (n *Node) StartAgent() {
 	n.must("start the agent", err)
 	n.must("start the agent", cmd.Start())
 	p := &process{cmd: cmd, stdin: stdin, done: make(chan error, 1)}
-	go func() { p.done <- cmd.Wait() }() // endAgent waits for it
-	n.life.agent = p
+	go func() { p.done <- cmd.Wait() }() // signalAgent or StartRuntime waits for it
+	return p
 }
 
 // StopAgent stops the agent with SIGTERM; pods keep running.
