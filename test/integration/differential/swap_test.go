@@ -29,7 +29,7 @@ import (
 // TestSwap replaces the upstream kubelet by Holdfast on one root directory, goes back, and replaces
 // it again. Each kubelet adopts, updates and deletes pods that the other has started.
 func TestSwap(t *testing.T) {
-	testenv.Need(t, upstreamKubelet, "unshare", "nsenter", "findmnt")
+	testenv.Need(t, upstreamKubelet, "unshare", "findmnt")
 	s := newSwap(t)
 	theirs := startUpstream(t, s.Node)
 	s.startPlugins()
@@ -241,7 +241,7 @@ func (s *swap) mirrors() []types.UID {
 }
 
 // deletePods deletes the API's pods whose name has a prefix, and waits until the kubelet has
-// removed them.
+// removed them and their mounts.
 func (s *swap) deletePods(prefix string) {
 	s.t.Helper()
 	pods := slices.DeleteFunc(s.apiPods(), func(pod v1.Pod) bool { return !strings.HasPrefix(pod.Name, prefix) })
@@ -250,6 +250,13 @@ func (s *swap) deletePods(prefix string) {
 	}
 	for _, pod := range pods {
 		s.AwaitGone(pod.Name, pod.UID)
+		testkit.Eventually(s.t, "pod "+pod.Name+" has no mount", func() error {
+			table, err := os.ReadFile("/proc/self/mountinfo")
+			if left := re(".*"+string(pod.UID)+".*").FindAllString(string(table), -1); len(left) > 0 {
+				return errors.New(strings.Join(left, "\n"))
+			}
+			return err
+		})
 	}
 	maps.DeleteFunc(s.written, func(f podFile, _ string) bool { return strings.HasPrefix(f.pod, prefix) })
 }

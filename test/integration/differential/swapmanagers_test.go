@@ -22,7 +22,7 @@ import (
 // TestSwapManagers replaces the kubelet while a pod has an exclusive CPU and a prepared
 // ResourceClaim. The kubelet that adopts the pod must retain both, and release them with the pod.
 func TestSwapManagers(t *testing.T) {
-	testenv.Need(t, upstreamKubelet, "unshare", "nsenter", "findmnt")
+	testenv.Need(t, upstreamKubelet, "unshare", "findmnt")
 	s := newSwap(t)
 	s.Options.ReservedCPUs = "0"
 	theirs := startUpstream(t, s.Node)

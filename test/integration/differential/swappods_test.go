@@ -135,7 +135,7 @@ func (s *swap) runGeneration(name string) {
 	for _, pod := range pods {
 		s.AwaitPodReady(pod.Name)
 	}
-	for _, path := range []string{"/disk/file", "/memory/file", "/part/file", "/local/file", "/csi/file", "/dev/local-block", "/dev/csi-block"} {
+	for _, path := range []string{"/disk/file", "/memory/file", "/part/file", "/local/file", "/csi/file", "/local-part/file", "/csi-part/file", "/dev/local-block", "/dev/csi-block"} {
 		text := path + " of " + name
 		file, err := s.path(volumes.Name, path)
 		testkit.Must(s.t, err)
@@ -188,6 +188,10 @@ func (s *swap) volumePod(generation string) *v1.Pod {
 	testkit.Must(s.t, errors.Join(os.Mkdir(dir, 0o755), os.MkdirAll(filepath.Dir(device), 0o755), os.Symlink(s.disks[0], device)))
 	mount(pod, "local", s.claim(generation+"-local", v1.PersistentVolumeFilesystem, local(dir)))
 	mount(pod, "csi", s.claim(generation+"-csi", v1.PersistentVolumeFilesystem, csi(generation)))
+	// Upstream looks for the mount of a claim's subPath under the name of the PersistentVolume, which is not the pod's name for it.
+	c.VolumeMounts = append(c.VolumeMounts,
+		v1.VolumeMount{Name: "local", SubPath: "part", MountPath: "/local-part"},
+		v1.VolumeMount{Name: "csi", SubPath: "deep/part", MountPath: "/csi-part"})
 	for name, source := range map[string]v1.PersistentVolumeSource{"csi-block": csi(generation + "-block"), "local-block": local(s.disks[1])} {
 		c.VolumeDevices = append(c.VolumeDevices, v1.VolumeDevice{Name: name, DevicePath: "/dev/" + name})
 		pod.Spec.Volumes = append(pod.Spec.Volumes, v1.Volume{Name: name, VolumeSource: s.claim(generation+"-"+name, v1.PersistentVolumeBlock, source)})
