@@ -9,14 +9,11 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"sigs.k8s.io/yaml"
@@ -29,7 +26,7 @@ import (
 type scenario struct {
 	name string
 	// specs are strategic merge patches, in YAML, to a pod's spec with the container "main". NAME stands for the
-	// scenario's name, which a ConfigMap and a Secret have too.
+	// scenario's name, which a ConfigMap, a Secret and the tag of [ownImage] have too.
 	specs    []string
 	isStatic bool
 	// stuck, if set, matches the fact that shows that the pod cannot start; see [step.want].
@@ -51,6 +48,28 @@ type step struct {
 	// isUnsettled means that the pod does not come to rest, so that want alone ends the step.
 	isUnsettled bool
 	hasSummary  bool
+
+	// outage, if set, makes the action happen while the node has no kubelet.
+	outage outage
+	// keepsContainers means that the running containers must survive. A comparison would not show that, because
+	// both nodes could restart them.
+	keepsContainers bool
+	// sequel are steps that follow immediately.
+	sequel []step
+}
+
+// allSteps returns the scenario's steps from its creation to its deletion.
+func (sc scenario) allSteps() []step {
+	all := []step{{name: "create", do: (*side).create, want: sc.stuck, isUnsettled: sc.stuck != ""}}
+	var add func([]step)
+	add = func(steps []step) {
+		for _, st := range steps {
+			all = append(all, st)
+			add(st.sequel)
+		}
+	}
+	add(sc.steps)
+	return append(all, readSummary, remove)
 }
 
 func TestFixedPodsMatchUpstream(t *testing.T) { playAll(t, fixedScenarios()) }
@@ -68,35 +87,29 @@ func TestGeneratedPodsMatchUpstream(t *testing.T) {
 	playAll(t, scenarios)
 }
 
-// playAll runs each scenario as a subtest. Scenarios mostly wait, so more of them run at a time than -parallel allows.
-func playAll(t *testing.T, scenarios []scenario) {
-	theirs, ours := startPair(t)
-	var running errgroup.Group
-	running.SetLimit(min(6*runtime.NumCPU(), 24))
-	for _, sc := range scenarios {
-		running.Go(func() error {
-			t.Run(sc.name, func(t *testing.T) { sc.play(t, theirs, ours) })
-			return nil
-		})
-	}
-	testkit.Must(t, running.Wait())
-}
-
 // play stops at the first step that differs, because the two pods then go different ways.
-func (sc scenario) play(t *testing.T, theirNode, ourNode *podHost) {
-	theirs, ours := newSide(t, theirNode, sc), newSide(t, ourNode, sc)
-	create := step{name: "create", do: (*side).create, want: sc.stuck, isUnsettled: sc.stuck != ""}
+func (sc scenario) play(t *testing.T, nodes pair, b *barrier) {
+	sides := []*side{newSide(t, nodes[0], sc), newSide(t, nodes[1], sc)}
 	story := strings.Join(sc.specs, "\n")
 	if sc.isStatic {
 		story += "\nstatic"
 	}
 
-	for _, st := range slices.Concat([]step{create}, sc.steps, []step{readSummary, remove}) {
+	for _, st := range sc.allSteps() {
 		story += "\nstep: " + st.name
-		if st.do != nil {
-			if err := errors.Join(st.do(theirs), st.do(ours)); err != nil {
-				t.Fatalf("%s\n%v", story, err)
-			}
+		if st.outage != "" {
+			b.wait(t) // until the kubelets have stopped
+		}
+		if err := errors.Join(sides[0].act(st), sides[1].act(st)); err != nil {
+			t.Fatalf("%s\n%v", story, err)
+		}
+		if st.outage != "" {
+			b.wait(t) // until they have started
+		}
+
+		theirs, ours := sides[0], sides[1]
+		if theirs.host.runsHoldfast {
+			theirs, ours = ours, theirs
 		}
 		err := testkit.Poll(testkit.Timeout, func() error {
 			time.Sleep(pollPeriod)
@@ -116,10 +129,11 @@ func (st step) check(theirs, ours *side, story string) error {
 	a, errOurs := ours.look(st)
 	b, errTheirs := theirs.look(st)
 	errs := []error{errOurs, errTheirs}
+	ours.lastFacts, theirs.lastFacts = a, b
 	if hasFinished(theirs.pod) {
 		story += "\n" + finished
 	}
-	for _, line := range withoutAccepted(compare(a, b), story) {
+	for _, line := range withoutAccepted(compare(withoutInherited(ours, theirs)), story, a) {
 		errs = append(errs, errors.New(line))
 	}
 	return errors.Join(errs...)

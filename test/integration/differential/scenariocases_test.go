@@ -2,11 +2,16 @@
 
 package differential
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Parts of specs.
 const (
 	sidecar       = "initContainers: [{name: side, restartPolicy: Always}]"
+	fromSecret    = "envFrom: [{secretRef: {name: NAME}}]"
+	burstable     = "resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 500m, memory: 64Mi}}"
 	readyProbe    = "{exec: {command: [cat, /host/ready]}, periodSeconds: 2, timeoutSeconds: 60}"
 	aliveProbe    = "{exec: {command: [cat, /host/main.alive]}, periodSeconds: 2, timeoutSeconds: 60, initialDelaySeconds: 2, failureThreshold: 3}"
 	downwardItems = `[{path: labels, fieldRef: {fieldPath: metadata.labels}}, {path: meta/note, mode: 0440, fieldRef: {fieldPath: "metadata.annotations['note']"}},
@@ -15,6 +20,11 @@ const (
 
 // inMain returns a spec with these fields of the container "main".
 func inMain(fields string) string { return "containers: [{name: main, " + fields + "}]" }
+
+// setup returns a spec with these fields of the init container "setup", which succeeds.
+func setup(fields string) string {
+	return `initContainers: [{name: setup, env: [{name: PLAN, value: "0"}], ` + fields + "}]"
+}
 
 // setting returns a spec with one variable of the container "main".
 func setting(name, value string) string {
@@ -32,7 +42,9 @@ func hook(name, command string) string {
 }
 
 // fixedScenarios are differences that Holdfast once had, and combinations that the generator does not draw.
-func fixedScenarios() []scenario {
+func fixedScenarios() []scenario { return slices.Concat(podScenarios(), outageScenarios()) }
+
+func podScenarios() []scenario {
 	slowHook := "lifecycle: {" + hook("postStart", "sleep 15; : >/tmp/warm") + "}"
 	const warmProbe = "{exec: {command: [cat, /tmp/warm]}, periodSeconds: 2, timeoutSeconds: 60}"
 	const configError = `waiting\.reason: CreateContainerConfigError`
@@ -97,5 +109,46 @@ func fixedScenarios() []scenario {
 			name: "layer-limit", specs: []string{setting("ON_TERM", "1"), inMain("resources: {limits: {ephemeral-storage: 2Mi}}")},
 			steps: []step{fill("/tmp/filled").until("^status.reason: Evicted")},
 		},
+	}
+}
+
+func outageScenarios() []scenario {
+	probed := []string{
+		sidecar, setup(""), volume("config", "secret: {secretName: NAME}", ""), volume("scratch", "emptyDir: {medium: Memory, sizeLimit: 8Mi}", "subPath: a"),
+		inMain("startupProbe: " + readyProbe + ", readinessProbe: " + readyProbe + ", livenessProbe: " + aliveProbe),
+	}
+	update := putObjects("", 2).until("/v/config/.*value 2")
+	grow := resizeMain("{requests: {memory: 24Mi}, limits: {memory: 96Mi}}").until(`\[main\]\.resources\.limits\.memory: 96Mi`)
+	initWithoutSecret, initWithoutSecretAfterKill := withoutSecret("setup")
+	initWithoutImage, initWithoutImageAfterKill := withoutImage("setup")
+	mainWithoutSecret, _ := withoutSecret("main")
+	mainWithoutImage, _ := withoutImage("main")
+	return []scenario{
+		{name: "restart", specs: probed, steps: []step{exit("main", 1), restart, update}},
+		{name: "restart-static", isStatic: true, steps: []step{restart}},
+		{name: "restart-exit", specs: []string{"restartPolicy: OnFailure", sidecar}, steps: []step{restart.meanwhile(exit("main", 0))}},
+		{name: "restart-resize", specs: []string{inMain(burstable)}, steps: []step{restart.meanwhile(grow)}},
+
+		{name: "switch", specs: probed, steps: []step{exit("main", 1), switchKubelet, update, exit("main", 1)}},
+		{name: "switch-group", specs: []string{"securityContext: {fsGroup: 2000}", volume("config", "secret: {secretName: NAME, defaultMode: 0400}", "")}, steps: []step{switchKubelet}},
+		{name: "switch-message", specs: []string{setting("MESSAGE", "short")}, steps: []step{switchKubelet, exit("main", 1)}},
+		{name: "switch-pod-limit", specs: []string{"resources: {limits: {memory: 500Mi}}"}, steps: []step{switchKubelet}},
+		{name: "switch-static", isStatic: true, steps: []step{switchKubelet}},
+		{name: "switch-resize", specs: []string{inMain(burstable)}, steps: []step{switchKubelet.meanwhile(grow)}},
+
+		{name: "reboot", specs: probed, steps: []step{fill("/v/scratch/filled"), reboot, update}},
+		{name: "reboot-static", isStatic: true, specs: []string{setup("")}, steps: []step{reboot}},
+		{name: "reboot-never", specs: []string{"restartPolicy: Never", sidecar}, steps: []step{reboot}},
+		{name: "reboot-on-failure", specs: []string{"restartPolicy: OnFailure", setup(""), "containers: [{name: aux}]"}, steps: []step{exit("aux", 0), reboot}},
+		{name: "reboot-finished", specs: []string{"restartPolicy: OnFailure", setting("PLAN", "0")}, steps: []step{reboot}},
+		{name: "reboot-resize", specs: []string{inMain(burstable)}, steps: []step{reboot.meanwhile(grow)}},
+
+		// A container that has run cannot start in the second sandbox.
+		{name: "reboot-init-without-secret", specs: []string{setup(fromSecret)}, steps: []step{initWithoutSecret}},
+		{name: "reboot-init-without-image", specs: []string{setup(ownImage)}, steps: []step{initWithoutImage}},
+		{name: "reboot-without-secret", specs: []string{inMain(fromSecret)}, steps: []step{mainWithoutSecret}},
+		{name: "reboot-without-image", specs: []string{inMain(ownImage)}, steps: []step{mainWithoutImage}},
+		{name: "sandbox-init-without-secret", specs: []string{setup(fromSecret)}, steps: []step{initWithoutSecretAfterKill}},
+		{name: "sandbox-init-without-image", specs: []string{setup(ownImage)}, steps: []step{initWithoutImageAfterKill}},
 	}
 }

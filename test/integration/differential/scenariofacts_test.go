@@ -35,12 +35,12 @@ func (s *side) look(st step) (facts, error) {
 		err = fmt.Errorf("no fact matches %q", st.want)
 	}
 	if err != nil {
-		return f, fmt.Errorf("%s: %w", s.host.kubelet, err)
+		return f, fmt.Errorf("%s: %w", s.host.kubelet(), err)
 	}
 	return f, nil
 }
 
-// refresh updates s.pod and s.processes.
+// refresh updates s.pod, and what follows from it.
 func (s *side) refresh() error {
 	pod, err := s.pods().Get(s.t.Context(), s.podName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -51,7 +51,9 @@ func (s *side) refresh() error {
 		return err
 	}
 	s.pod = pod
+	s.awaitsStatus = s.awaitsStatus && pod.Status.HostIP == ""
 	for _, c := range containerStatuses(pod) {
+		s.noteRestartCount(c)
 		if c.State.Running != nil {
 			s.processes[c.Name] = s.host.process(c.ContainerID)
 		}
@@ -67,7 +69,7 @@ func (s *side) collect(st step, f facts) error {
 		f["stops"] = strings.Join(stopEntry.FindAllString(readText(filepath.Join(s.dir, "journal")), -1), "; ")
 	}
 	if s.pod != nil {
-		if err := errors.Join(f.addAsJSON("status", s.pod.Status), s.checkEvent(st.event)); err != nil {
+		if err := errors.Join(f.addAsJSON("status", s.pod.Status), s.checkEvent(st.event), s.checkContinuity()); err != nil {
 			return err
 		}
 	}
@@ -142,7 +144,7 @@ var (
 	// cgroupFiles are those of both cgroup versions.
 	cgroupFiles = []string{
 		"cpu/cpu.shares", "cpu/cpu.cfs_quota_us", "memory/memory.limit_in_bytes", "pids/pids.max",
-		"cpu.weight", "cpu.max", "memory.max", "memory.oom.group", "pids.max",
+		"cpu.weight", "cpu.max", "memory.max", "memory.swap.max", "memory.oom.group", "pids.max",
 	}
 	credentials = re(`(?m)^(Uid|Gid|Groups|Cap...|NoNewPrivs|Seccomp):(.*)$`)
 )

@@ -39,6 +39,15 @@ func withSteps(steps []step, all ...string) []variant {
 	return variants
 }
 
+// eachStep returns variants that share their spec.
+func eachStep(spec string, steps ...step) []variant {
+	var variants []variant
+	for _, st := range steps {
+		variants = append(variants, variant{spec, []step{st}})
+	}
+	return variants
+}
+
 // generate returns a scenario that depends only on its arguments.
 func generate(seed uint64, number int) scenario {
 	random := rand.New(rand.NewPCG(seed, uint64(number)))
@@ -61,7 +70,66 @@ func generate(seed uint64, number int) scenario {
 	sc.isStatic = slices.Contains(chosen, "static")
 	random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	sc.steps = steps[:min(len(steps), 1+random.IntN(3))]
+
+	if all := disruptions(chosen); random.Float64() < .7 {
+		kind := all[random.IntN(len(all))]
+		v := kind[random.IntN(len(kind))]
+		if v.spec != "" {
+			sc.specs = append(sc.specs, v.spec)
+		}
+		sc.steps = slices.Insert(sc.steps, random.IntN(len(sc.steps)+1), v.steps...)
+	}
 	return sc
+}
+
+// disruptions returns the kinds of outages and losses that suit a pod with these features. A pod has at most one, because
+// each further sequence of outages needs a batch of its own.
+func disruptions(chosen []string) [][]variant {
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(chosen, name) })
+	}
+	all := [][]variant{
+		eachStep("", restart, restart.meanwhile(exit("main", 0)), restart.meanwhile(exit("main", 1))),
+		eachStep("", switchKubelet),
+	}
+	outages := []step{restart, switchKubelet}
+	// In a new sandbox, upstream starts a container again that its own policy has ended, and the API rejects each status.
+	if !has("rules") || !has("second container") {
+		all = append(all, eachStep("", reboot, reboot, reboot, switchKubelet.then(reboot)))
+		outages = append(outages, reboot)
+	}
+	if has("resizable") {
+		// Upstream cannot lower a memory limit while the runtime has an earlier run of the container.
+		for _, resize := range []step{
+			resizeMain("{limits: {cpu: 700m, memory: 96Mi}}").until(`\[main\]\.resources\.limits\.cpu: 700m`),
+			resizeMain("{requests: {memory: 12Mi}, limits: {cpu: 400m}}").until(`\[main\]\.resources\.limits\.cpu: 400m`),
+		} {
+			var variants []variant
+			for _, st := range outages {
+				variants = append(variants, eachStep("", st.meanwhile(resize))...)
+			}
+			all = append(all, variants)
+		}
+	}
+	if has("policy", "rules") { // the pod may not get a second sandbox
+		return all
+	}
+
+	// losing gives fields to "main", or to a first init container.
+	losing := func(fields string, steps func(container string) (step, step)) (all []variant) {
+		for _, place := range [][2]string{{"main", inMain(fields)}, {"setup", setup(fields)}} {
+			afterReboot, afterKill := steps(place[0])
+			all = append(all, eachStep(place[1], afterReboot, afterKill)...)
+		}
+		return all
+	}
+	if !has("image", "new image") {
+		all = append(all, losing(ownImage, withoutImage))
+	}
+	if !has("static", "variables of objects", "config", "sub path") {
+		all = append(all, losing(fromSecret, withoutSecret))
+	}
+	return all
 }
 
 // features are applied in order. A merge puts a new init container before the others.
@@ -105,7 +173,6 @@ const aliveSideProbe = "{exec: {command: [cat, /host/side.alive]}, periodSeconds
 
 func processFeatures() []feature {
 	image := func(tag string) string { return inMain(`image: "` + workloadImage + tag + `"`) }
-	const burstable = "resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 500m, memory: 64Mi}}"
 	return []feature{
 		{"image", .25, nil, specs(image("uid"), image("named"), image("signal"), inMain("workingDir: /made/here"))},
 		{"resizable", .35, []string{"static", "second container"}, withSteps([]step{
@@ -162,20 +229,13 @@ func volumeFeatures() []feature {
 }
 
 func actionFeatures() []feature {
-	one := func(steps ...step) []variant {
-		var variants []variant
-		for _, st := range steps {
-			variants = append(variants, variant{steps: []step{st}})
-		}
-		return variants
-	}
 	debug := `{spec: {ephemeralContainers: [{name: debug, image: "` + workloadImage + `1", args: [debug], volumeMounts: [{name: host, mountPath: /host}]}]}}`
 	return []feature{
-		{"exit", 1, nil, one(exit("main", 0), exit("main", 1))},
-		{"sandbox", .4, []string{"policy", "rules"}, one(killSandbox)},
-		{"new image", .25, []string{"static", "policy", "rules"}, one(setImage("2"))},
-		{"debug", .2, []string{"static", "sandbox", "rules"}, one(patch(debug, "ephemeralcontainers"))},
-		{"deadline", .1, []string{"static"}, one(patch("{spec: {activeDeadlineSeconds: 1}}").until("DeadlineExceeded"))},
+		{"exit", 1, nil, eachStep("", exit("main", 0), exit("main", 1))},
+		{"sandbox", .4, []string{"policy", "rules"}, eachStep("", killSandbox)},
+		{"new image", .25, []string{"static", "policy", "rules"}, eachStep("", setImage("2"))},
+		{"debug", .2, []string{"static", "sandbox", "rules"}, eachStep("", patch(debug, "ephemeralcontainers"))},
+		{"deadline", .1, []string{"static"}, eachStep("", patch("{spec: {activeDeadlineSeconds: 1}}").until("DeadlineExceeded"))},
 	}
 }
 

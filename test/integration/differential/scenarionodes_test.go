@@ -6,6 +6,7 @@ import (
 	"context"
 	_ "embed"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -22,6 +23,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -45,58 +47,132 @@ crashLoopBackOff: {maxContainerRestartPeriod: 2s}
 evictionHard: {memory.available: 100Mi, nodefs.available: 0%, nodefs.inodesFree: 0%, imagefs.available: 0%, imagefs.inodesFree: 0%}
 resolvConf: `
 
-// A podHost is a node that runs scenarios, in a namespace with the node's name. Its methods are safe for concurrent use.
+// A podHost is a node that runs scenarios, in a namespace with the node's name. It runs either kubelet on the same
+// directories and runtime. Only the test's goroutine starts and stops a kubelet, while the scenarios wait; the other
+// methods are safe for concurrent use.
 type podHost struct {
 	*joined.Node
-	kubelet string // for messages
+	upstream     *upstream
+	runsHoldfast bool
 
 	mu      sync.Mutex // guards the fields below
 	summary stats.Summary
 	scraped time.Time
 }
 
-// startPair starts one control plane with a node of each kubelet.
-func startPair(t *testing.T) (theirs, ours *podHost) {
-	t.Helper()
-	testenv.Need(t, upstreamKubelet, "unshare", "busybox")
-	configuration := sharedConfiguration + writeResolvConf(t)
-	ours = &podHost{kubelet: "Holdfast", Node: joined.Start(t, joined.Config{Name: "node-h", Options: joined.Options{Configuration: configuration}})}
-	theirs = &podHost{kubelet: "upstream", Node: joined.Start(t, joined.Config{Name: "node-u", Beside: ours.Node})}
-	startUpstream(t, theirs.Node, func(cfg *v1beta1.KubeletConfiguration) {
-		testkit.Must(t, yaml.UnmarshalStrict([]byte(configuration), cfg))
-	})
+// A pair is two nodes, of which one runs upstream's kubelet and the other Holdfast's.
+type pair [2]*podHost
 
-	for _, h := range []*podHost{theirs, ours} {
-		importWorkload(t, h.Node)
-		core := h.Admin.CoreV1()
-		_, err := core.Namespaces().Create(t.Context(), &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: h.Name}}, metav1.CreateOptions{})
+// startPair starts a control plane with a pair of nodes.
+func startPair(t *testing.T) pair {
+	t.Helper()
+	testenv.Need(t, upstreamKubelet, "unshare", "findmnt", "busybox")
+	configuration := sharedConfiguration + writeResolvConf(t)
+	options := joined.Options{Configuration: configuration}
+	// However long a restart takes, the control plane must not mark the node's pods as unready.
+	first := joined.Start(t, joined.Config{Name: "node-a", Options: options, ControllerManager: []string{"--node-monitor-grace-period=1h"}})
+	second := joined.Start(t, joined.Config{Name: "node-b", Options: options, Beside: first})
+
+	nodes := pair{{Node: first}, {Node: second, runsHoldfast: true}}
+	for _, h := range nodes {
+		h.upstream = newUpstream(t, h.Node, func(cfg *v1beta1.KubeletConfiguration) {
+			testkit.Must(t, yaml.UnmarshalStrict([]byte(configuration), cfg))
+		})
+		h.startKubelet()
+		for tag, image := range workloadVariants {
+			importWorkload(t, h.Node, tag, image)
+		}
+		_, err := h.Admin.CoreV1().Namespaces().Create(t.Context(), &v1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: h.Name}}, metav1.CreateOptions{})
 		testkit.Must(t, err)
+	}
+	for _, h := range nodes {
+		awaitReady(h.Node)
 		testkit.Eventually(t, "the namespace has its service account", func() error {
-			_, err := core.ServiceAccounts(h.Name).Get(t.Context(), "default", metav1.GetOptions{})
+			_, err := h.Admin.CoreV1().ServiceAccounts(h.Name).Get(t.Context(), "default", metav1.GetOptions{})
 			return err
 		})
 	}
-	return theirs, ours
+	return nodes
 }
 
-// importWorkload imports the variants of the workload's image.
-func importWorkload(t *testing.T, n *joined.Node) {
+// kubelet names the node's current kubelet in messages.
+func (h *podHost) kubelet() string {
+	if h.runsHoldfast {
+		return "Holdfast"
+	}
+	return "upstream"
+}
+
+func (h *podHost) startKubelet() {
+	if h.runsHoldfast {
+		h.StartAgent()
+	} else {
+		h.upstream.start()
+	}
+}
+
+// An outage is a time without a kubelet. It affects all pods of a node.
+type outage string
+
+const (
+	kubeletRestart outage = "restart the kubelet"
+	nodeReboot     outage = "reboot the node" // by a power cut
+	kubeletSwitch  outage = "switch to the other kubelet"
+)
+
+// begin stops the kubelet, and in a reboot everything else.
+func (h *podHost) begin(o outage) {
+	if h.runsHoldfast {
+		h.StopAgent()
+	} else {
+		h.upstream.stop()
+	}
+	if o == nodeReboot {
+		h.Reboot()
+		h.upstream.prepareHost()
+		h.StartRuntime()
+	}
+}
+
+// end starts a kubelet.
+func (h *podHost) end(o outage) {
+	if o == kubeletSwitch {
+		h.runsHoldfast = !h.runsHoldfast
+	}
+	h.mu.Lock()
+	h.scraped = time.Time{} // that Summary is the previous kubelet's
+	h.mu.Unlock()
+	h.startKubelet()
+}
+
+// workloadVariants are the images that all scenarios share, by their tags.
+var workloadVariants = map[string]ociimage.Image{
+	"1": {}, "2": {Env: []string{"VERSION=2"}}, "uid": {User: "1234:2345"}, "named": {User: "app"}, "signal": {StopSignal: "SIGUSR2"},
+}
+
+// importWorkload imports a variant of the workload's image.
+func importWorkload(t *testing.T, n *joined.Node, tag string, image ociimage.Image) {
 	t.Helper()
-	files := busyboxFiles(t, "sh", "cat", "dd", "grep", "httpd", "seq", "sleep", "test")
+	files := busyboxFiles(t, "sh", "cat", "grep", "httpd", "seq", "sleep", "test")
 	files["/bin/workload"] = ociimage.File{Mode: 0o755, Content: workloadScript}
 	files["/etc/passwd"] = ociimage.File{Mode: 0o644, Content: []byte("root:x:0:0::/:/bin/sh\napp:x:1000:1000::/tmp:/bin/sh\n")}
 	files["/etc/group"] = ociimage.File{Mode: 0o644, Content: []byte("root:x:0:\napp:x:1000:\nextra:x:50:app\n")}
 	files["/tmp"] = ociimage.File{Mode: fs.ModeDir | 0o777}
 
-	for tag, image := range map[string]ociimage.Image{
-		"1": {}, "2": {Env: []string{"VERSION=2"}}, "uid": {User: "1234:2345"}, "named": {User: "app"}, "signal": {StopSignal: "SIGUSR2"},
-	} {
-		image.Refs = []string{workloadImage + tag}
-		image.Files = files
-		image.Entrypoint = []string{"workload"}
-		image.Env = append(image.Env, "PATH=/bin")
-		importImage(t, n.Instance, image)
+	image.Refs = []string{workloadImage + tag}
+	image.Files = files
+	image.Entrypoint = []string{"workload"}
+	image.Env = append([]string{"PATH=/bin"}, image.Env...)
+	importImage(t, n.Instance, image)
+}
+
+// removeImage removes an image with all its names, as a kubelet's garbage collection does.
+func (h *podHost) removeImage(ctx context.Context, ref string) error {
+	conn, err := cri.Dial("unix://" + h.Instance.Run("containerd.sock"))
+	if err != nil {
+		return err
 	}
+	return errors.Join(cri.New(conn, cri.Config{}).RemoveImage(ctx, ref), conn.Close())
 }
 
 // summaryAge is how long the scenarios share one Summary.

@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/uuid"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"sigs.k8s.io/yaml"
 
@@ -34,17 +37,27 @@ type side struct {
 	pod       *v1.Pod            // as last seen in the API; nil if it was not there
 	processes map[string]process // the last one seen of each container
 	isRemoved bool               // the last step has begun
+
+	kept          map[string]process // the containers that must survive; see [step.keepsContainers]
+	lastFacts     facts              // of the last comparison
+	inherited     facts              // the last facts before a switch; nil without one
+	awaitsStatus  bool               // an outage has begun, and the next kubelet has not reported the pod yet
+	restartCounts map[string]int32   // the last one seen of each container
+	fallenCount   error              // set for good if Holdfast has lowered a restart count
 }
 
 // newSide creates what the scenario's pod may refer to. The pod is deleted when t ends.
 func newSide(t *testing.T, host *podHost, sc scenario) *side {
 	t.Helper()
-	s := &side{scenario: sc, t: t, host: host, dir: host.Instance.Path("scenarios", sc.name), processes: map[string]process{}}
+	s := &side{scenario: sc, t: t, host: host, dir: host.Instance.Path("scenarios", sc.name), processes: map[string]process{}, restartCounts: map[string]int32{}}
 	testkit.Must(t, os.MkdirAll(s.dir, 0o755))
 	testkit.Must(t, os.Chmod(s.dir, 0o777)) // the containers run as various users
 	testkit.Must(t, s.write("journal", ""))
 	testkit.Must(t, s.write("ready", ""))
 	testkit.Must(t, s.putObjects(sc.name, 1))
+	if strings.Contains(strings.Join(sc.specs, ""), ownImage) {
+		s.importOwnImage()
+	}
 
 	t.Cleanup(func() {
 		if !s.isRemoved { // a step has failed, and the other scenarios need the resources
@@ -52,6 +65,26 @@ func newSide(t *testing.T, host *podHost, sc scenario) *side {
 		}
 	})
 	return s
+}
+
+// act performs a step's action.
+func (s *side) act(st step) error {
+	switch {
+	case st.keepsContainers && st.outage != "":
+		s.kept = maps.Clone(s.processes)
+		maps.DeleteFunc(s.kept, func(_ string, p process) bool { return !p.isAlive() })
+	case !st.keepsContainers && (st.do != nil || st.outage != ""):
+		s.kept = nil
+	}
+	if st.outage != "" {
+		if err := s.noteOutage(st.outage); err != nil {
+			return err
+		}
+	}
+	if st.do == nil {
+		return nil
+	}
+	return st.do(s)
 }
 
 func (s *side) pods() corev1.PodInterface { return s.host.Admin.CoreV1().Pods(s.host.Name) }
@@ -82,6 +115,10 @@ func (s *side) create() error {
 	}
 	pod.Namespace = s.host.Name
 	if s.isStatic {
+		// Upstream restarts a static pod that Holdfast has started, unless the manifest sets the UID.
+		if slices.Contains(s.outages(), kubeletSwitch) {
+			pod.UID = uuid.NewUUID()
+		}
 		data, err := json.Marshal(pod)
 		if err != nil {
 			return err

@@ -7,12 +7,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -23,6 +23,7 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
@@ -30,12 +31,13 @@ import (
 // upstreamKubelet is the binary that make builds from bench/upstreamkubelet.
 const upstreamKubelet = "upstream-kubelet"
 
-// confine prepares a mount namespace in which the upstream kubelet cannot change the host: whatever
+// confine runs the upstream kubelet in a mount namespace in which it cannot change the host: whatever
 // its configuration, it sets sysctls and writes to /var. It also expects containerd and device plugins
 // at their default paths. Only its mounts below its root directory reach the host. The arguments are
-// a scratch directory, containerd's socket and the root directory.
+// a scratch directory, containerd's socket, the root directory and the command.
 const confine = `set -e
 dir=$1 socket=$2 root=$3
+shift 3
 for path in "$dir" /proc/sys /run /var/lib /var/log; do mount --make-slave "$(findmnt -fno TARGET -T "$path")"; done
 for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
 	cat /proc/sys/$name >"$dir/${name##*/}"
@@ -47,17 +49,16 @@ for path in /run /var/lib /var/log; do mount -t tmpfs tmpfs $path; done
 mkdir -p /run/containerd /var/lib/kubelet/device-plugins "$root/device-plugins"
 ln -s "$dir/socket" /run/containerd/containerd.sock
 mount --bind "$root/device-plugins" /var/lib/kubelet/device-plugins
-echo ready
-exec sleep infinity`
+exec "$@"`
 
 // An upstream is the upstream kubelet of a node, with the same directories and container runtime as
 // the node's agent.
 type upstream struct {
-	t         *testing.T
-	log       string
-	args      []string
-	namespace int       // the process that holds the mount namespace
-	cmd       *exec.Cmd // nil unless it runs
+	t        *testing.T
+	instance *instance.Instance
+	log      string
+	args     []string
+	cmd      *exec.Cmd // nil unless it runs
 }
 
 // newUpstream stops the agent of n, which must have no pods, and prepares an upstream kubelet. Each edit
@@ -68,8 +69,6 @@ func newUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletCon
 	dir, root, address := n.Instance.Path("upstream"), n.Instance.Path("kubelet"), n.Instance.Gateway().String()
 	testkit.Must(t, mounttree.Remove(root))
 	testkit.Must(t, errors.Join(os.Mkdir(dir, 0o755), os.Mkdir(root, 0o755)))
-	testkit.Must(t, errors.Join(unix.Mount(root, root, "", unix.MS_BIND, ""), unix.Mount("", root, "", unix.MS_SHARED, "")))
-	createCgroup(t, n.Instance.CgroupParent())
 	cert, key, err := n.Serving("upstream-"+n.Name, "system:node:"+n.Name, n.Name, address)
 	testkit.Must(t, err)
 	cfg := v1beta1.KubeletConfiguration{
@@ -95,26 +94,29 @@ func newUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletCon
 	testkit.Must(t, os.WriteFile(filepath.Join(dir, "config.json"), data, 0o600))
 	testkit.Must(t, n.Admin.CoreV1().Nodes().Delete(t.Context(), n.Name, metav1.DeleteOptions{})) // the kubelet creates its own
 
-	holder := exec.Command("unshare", "--mount", "--propagation=unchanged", "sh", "-c", confine, "sh", dir, n.Instance.Run("containerd.sock"), root)
-	holder.Stderr = os.Stderr
-	ready, err := holder.StdoutPipe()
-	testkit.Must(t, err)
-	testkit.StartChild(t, holder)
-	u := &upstream{t: t, log: filepath.Join(dir, "kubelet.log"), namespace: holder.Process.Pid, args: []string{
+	u := &upstream{t: t, instance: n.Instance, log: filepath.Join(dir, "kubelet.log"), args: []string{
 		"--config=" + filepath.Join(dir, "config.json"), "--kubeconfig=" + n.NodeKubeconfig(n.Name), "--hostname-override=" + n.Name,
 		"--root-dir=" + root, "--cert-dir=" + filepath.Join(dir, "pki"), "--node-ip=" + address,
 	}}
 	t.Cleanup(func() {
 		u.stop()
-		_, _ = holder.Process.Kill(), holder.Wait() // the errors only report the kill
 		if t.Failed() {
 			text, err := os.ReadFile(u.log)
 			t.Logf("end of the upstream kubelet's log (%v):\n%s", err, text[max(0, len(text)-(16<<10)):])
 		}
 	})
-	_, err = ready.Read(make([]byte, 1))
-	testkit.Must(t, err)
+	u.prepareHost()
 	return u
+}
+
+// prepareHost creates what the kubelet needs and a reboot removes: its cgroup root, and a shared mount on its root
+// directory. Nothing may be mounted below that directory yet.
+func (u *upstream) prepareHost() {
+	u.t.Helper()
+	root := u.instance.Path("kubelet")
+	testkit.Must(u.t, unix.Mount(root, root, "", unix.MS_BIND, ""))
+	testkit.Must(u.t, unix.Mount("", root, "", unix.MS_SHARED, ""))
+	createCgroup(u.t, u.instance.CgroupParent())
 }
 
 // start starts the kubelet. It does not wait for readiness.
@@ -123,7 +125,10 @@ func (u *upstream) start() {
 	log, err := os.OpenFile(u.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	testkit.Must(u.t, err)
 	defer log.Close()
-	u.cmd = exec.Command("nsenter", append([]string{"--mount", "--target", strconv.Itoa(u.namespace), upstreamKubelet}, u.args...)...)
+	u.cmd = exec.Command("unshare", append([]string{
+		"--mount", "--propagation=unchanged", "sh", "-c", confine, "sh",
+		u.instance.Path("upstream"), u.instance.Run("containerd.sock"), u.instance.Path("kubelet"), upstreamKubelet,
+	}, u.args...)...)
 	u.cmd.Stdout, u.cmd.Stderr = log, log
 	testkit.StartChild(u.t, u.cmd)
 }
@@ -141,7 +146,13 @@ func startUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletC
 	t.Helper()
 	u := newUpstream(t, n, edits...)
 	u.start()
-	n.Eventually("the upstream kubelet is ready", func(ctx context.Context) (bool, error) {
+	awaitReady(n)
+	return u
+}
+
+// awaitReady waits until a kubelet has reported that the node is ready.
+func awaitReady(n *joined.Node) {
+	n.Eventually("the node is ready", func(ctx context.Context) (bool, error) {
 		node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 		if err != nil {
 			return false, err
@@ -153,23 +164,35 @@ func startUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletC
 		}
 		return false, fmt.Errorf("conditions %v", node.Status.Conditions)
 	})
-	return u
 }
 
-// createCgroup creates a cgroup in every hierarchy, as upstream requires of its cgroup root.
+// createCgroup creates a top-level cgroup with every controller, as upstream requires of its cgroup root.
 func createCgroup(t *testing.T, group string) {
 	t.Helper()
-	hierarchies := []string{"/sys/fs/cgroup/cgroup.procs"}
-	if _, err := os.Stat(hierarchies[0]); errors.Is(err, fs.ErrNotExist) { // cgroup v1
-		hierarchies, err = filepath.Glob("/sys/fs/cgroup/*/cgroup.procs")
-		testkit.Must(t, err)
-	}
-	for _, h := range hierarchies {
-		top := filepath.Dir(h)
+	const top = "/sys/fs/cgroup"
+	if available, err := os.ReadFile(filepath.Join(top, "cgroup.controllers")); err == nil { // cgroup v2
 		testkit.Must(t, os.MkdirAll(filepath.Join(top, group), 0o755))
+		// systemd enables only the controllers that its units use, often not cpuset and hugetlb. It cannot disable
+		// one again that a child has enabled too.
+		for _, name := range []string{"cpu", "cpuset", "hugetlb", "memory", "pids"} {
+			if !slices.Contains(strings.Fields(string(available)), name) {
+				continue
+			}
+			for _, dir := range []string{top, filepath.Join(top, group)} {
+				testkit.Must(t, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+name), 0o600))
+			}
+		}
+		return
+	}
+
+	hierarchies, err := filepath.Glob(top + "/*/cgroup.procs")
+	testkit.Must(t, err)
+	for _, procs := range hierarchies {
+		dir := filepath.Dir(procs)
+		testkit.Must(t, os.MkdirAll(filepath.Join(dir, group), 0o755))
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // a v1 cpuset starts empty
-			if data, err := os.ReadFile(filepath.Join(top, name)); err == nil {
-				testkit.Must(t, os.WriteFile(filepath.Join(top, group, name), data, 0o600))
+			if data, err := os.ReadFile(filepath.Join(dir, name)); err == nil {
+				testkit.Must(t, os.WriteFile(filepath.Join(dir, group, name), data, 0o600))
 			}
 		}
 	}

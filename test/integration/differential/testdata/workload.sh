@@ -1,7 +1,7 @@
 #!/bin/sh
 # workload NAME: the program of every container in a scenario. It records what happens to it in /host/journal.
 #
-#   PLAN     what each run does: "stay", "oom" or an exit code. The last item repeats. Default: stay.
+#   PLAN     what each run does: "stay" or an exit code. The last item repeats. Default: stay.
 #   ON_TERM  the exit code after the stop signal, or "ignore". Default: 0.
 #   MESSAGE  what it leaves when it exits: short, long, log or wide.
 #   SERVE    if set, it serves /host on port 8080.
@@ -20,7 +20,6 @@ leave() {
 	wide) seq -s . 1 6000 ;;
 	esac
 	note "exit $1"
-	[ "$1" != oom ] || exec dd if=/dev/zero of=/dev/null bs=400M count=1
 	exit "$1"
 }
 
