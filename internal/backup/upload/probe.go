@@ -31,7 +31,7 @@ const (
 // probeStorage returns the storage's own failure, if it has one, after restic has failed on a volume with suspicion.
 // It writes only once for each namespace, and afterwards lists the repository, so that many claims add no more data.
 func (u *volumeUpload) probeStorage(ctx context.Context, v *claimdata.Volume, suspicion error) error {
-	namespace, _, _ := strings.Cut(v.Claim, "/") // It is empty for a host directory.
+	namespace := namespaceOf(v)
 	if u.probed.Has(namespace) {
 		_, err := u.refreshCatalog(ctx)
 		return err
@@ -43,6 +43,12 @@ func (u *volumeUpload) probeStorage(ctx context.Context, v *claimdata.Volume, su
 		return u.storeRandom(ctx, fullProbeBytes)
 	}
 	return u.storeRandom(ctx, probeBytes)
+}
+
+// namespaceOf returns the namespace of a claim, or "" for a host directory.
+func namespaceOf(v *claimdata.Volume) string {
+	namespace, _, _ := strings.Cut(v.Claim, "/")
+	return namespace
 }
 
 // storeRandom stores bytes that restic can neither compress nor deduplicate, as a draft, which the retention removes.

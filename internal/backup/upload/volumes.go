@@ -91,7 +91,7 @@ type volumeUpload struct {
 	session  *claimdata.Session
 	modes    map[string]string
 	outcomes map[string]*outcome
-	// probed has the namespaces for which probeStorage has written to the storage.
+	// probed has the namespaces in which restic has failed on a volume, and for which probeStorage has written to the storage.
 	probed sets.Set[string]
 }
 
@@ -132,7 +132,14 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
 	}
 
-	for _, group := range u.groups(ctx, u.rejectTooSparse(readable, batches)) {
+	pending := u.groups(ctx, u.rejectTooSparse(readable, batches))
+	for len(pending) > 0 {
+		// A pod can make restic stall for minutes on each of its claims. So after one failure, the other groups of that
+		// namespace are stored last.
+		next := max(0, slices.IndexFunc(pending, func(group []*claimdata.Volume) bool { return !u.probed.Has(namespaceOf(group[0])) }))
+		group := pending[next]
+		pending = slices.Delete(pending, next, next+1)
+
 		var ids []string
 		for _, v := range group {
 			ids = append(ids, v.ID())
@@ -229,9 +236,12 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 		if err := u.probeStorage(ctx, group[0], err); err != nil {
 			return nil, err
 		}
-		// The storage may have had a short outage, which must not cost the volumes their backup.
-		u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
-		stored, err = store()
+		// The storage may have had a short outage, which must not cost the volumes their backup. But pods that are
+		// frozen during the upload may have waited for a stalled restic, and another attempt would double their outage.
+		if !u.hasFrozen(group) || isInflated(group) {
+			u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
+			stored, err = store()
+		}
 		err = withoutCause(err)
 	}
 	if ctx.Err() != nil {
@@ -263,12 +273,17 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 	return outcomes, nil
 }
 
+// hasFrozen reports whether a volume of the group has the mode frozen.
+func (u *volumeUpload) hasFrozen(group []*claimdata.Volume) bool {
+	return slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return u.modes[v.Claim] == wellknown.BackupFrozen })
+}
+
 // storeConsistent stores volumes as of one instant, for which their pods are frozen.
 func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.Volume) ([]claimdata.Stored, error) {
 	cfg := claimdata.StoreConfig{
 		Repository: bounded(volumeRepository{u.job}, group),
 		WorkDir:    u.workDir,
-		InPlace:    slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return u.modes[v.Claim] == wellknown.BackupFrozen }),
+		InPlace:    u.hasFrozen(group),
 	}
 	if cfg.InPlace && isInflated(group) {
 		// No other volume can be frozen or restored during a freeze.

@@ -188,6 +188,37 @@ func TestFailingClaimsOfANamespaceShareOneProbe(t *testing.T) {
 	}
 }
 
+func TestFailingNamespaceIsStoredLast(t *testing.T) {
+	h := newHost(t)
+	for _, claim := range []string{"user/a", "user/b"} {
+		h.AddClaim(claim, "first")
+		h.Annotate(claim, wellknown.Backup, wellknown.BackupLive)
+	}
+	testkit.WriteFile(t, filepath.Join(h.Dir(db), "larger"), strings.Repeat("x", 1<<16))
+	log := filepath.Join(t.TempDir(), "log")
+	h.HookRestic(`case "$*" in
+		backup*claims/user/*) echo user >>` + log + `; echo timeout >&2; exit 1;;
+		backup*claims/shop/db) echo shop >>` + log + `;;
+	esac`)
+	h.backUp()
+
+	order, err := os.ReadFile(log)
+	testkit.Must(t, err)
+	if got, want := slices.Compact(strings.Fields(string(order))), []string{"user", "shop", "user"}; !slices.Equal(got, want) {
+		t.Errorf("got uploads in the order %q, want %q", got, want)
+	}
+}
+
+func TestFrozenVolumeGetsNoSecondAttempt(t *testing.T) {
+	h := newHost(t)
+	h.Annotate(db, wellknown.Backup, wellknown.BackupFrozen)
+	h.backUp()
+	h.WriteNote("second", db)
+	h.FailRestic("backup*claims/shop/db", 1, "timeout")
+	h.mustRun(Config{Scheduled: true, Progress: h.at("trying again", func() { t.Error("the volume got a second attempt") })})
+	h.wantFailure(h.part(db).Failure, "restic has failed on this volume")
+}
+
 func TestLiveVolumeThatFillsTheStorageGetsASecondAttempt(t *testing.T) {
 	h := newHost(t)
 	h.Annotate(db, wellknown.Backup, wellknown.BackupLive)
