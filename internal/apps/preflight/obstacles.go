@@ -63,7 +63,7 @@ func (next *replacement) startingPod() *v1.Pod {
 func (r *run) nodeAfterEdit(ctx context.Context, workload manifest.Key) nextstart.Node {
 	n := nextstart.Node{
 		Admission:       podadmit.Node{AppArmor: hoststats.AppArmor(), UnsafeSysctls: r.Settings.Kubelet.AllowedUnsafeSysctls},
-		Object:          func(ref podvolumes.Ref) (runtime.Object, error) { return r.objectAfterEdit(ctx, ref) },
+		Object:          func(ref podvolumes.Ref) (runtime.Object, error) { return r.objectAfterEdit(ctx, workload, ref) },
 		Image:           func(string) (*runtimeapi.Image, error) { return nil, errUnknown },
 		NeedsPullSecret: func(string, *runtimeapi.Image) bool { return false },
 		Status:          func(types.UID) *observed.Status { return nil },
@@ -84,7 +84,7 @@ func (r *run) nodeAfterEdit(ctx context.Context, workload manifest.Key) nextstar
 
 // objectAfterEdit returns an object that a pod refers to, as it will be once the edit is applied. It never reports
 // that the object is missing: checkReferences and the dry run decide that, and know what the edit may create.
-func (r *run) objectAfterEdit(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
+func (r *run) objectAfterEdit(ctx context.Context, workload manifest.Key, ref podvolumes.Ref) (runtime.Object, error) {
 	key := manifest.Key{Kind: string(ref.Kind), Namespace: ref.Namespace, Name: ref.Name}
 	if ref.Kind == podvolumes.RefRuntimeClass {
 		key.Group = "node.k8s.io"
@@ -98,6 +98,10 @@ func (r *run) objectAfterEdit(ctx context.Context, ref podvolumes.Ref) (runtime.
 		return class, nil
 	}
 
+	// Another application's pod keeps the keys that it needs. checkReferences knows whether that application gives them up.
+	if _, isOwn := rollout.Find(r.After, workload); !isOwn {
+		return nil, errUnknown
+	}
 	if _, isDefined := rollout.Find(r.After, key); ref.Kind == podvolumes.RefServiceAccount || (!isDefined && r.mayProduce(key)) {
 		return nil, errUnknown
 	}

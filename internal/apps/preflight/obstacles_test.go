@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	nodev1 "k8s.io/api/node/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -53,5 +55,18 @@ func TestCheckObstacles(t *testing.T) {
 			n.objects = append(n.objects, &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: "crun"}, Handler: "crun"})
 			n.wantHold(t, r, tc.want)
 		})
+	}
+}
+
+func TestTwoApplicationsRenameAKeyTogether(t *testing.T) {
+	user := func(key string) []manifest.Document {
+		env := "env: [{name: V, valueFrom: {configMapKeyRef: {name: settings, key: " + key + "}}}]"
+		return parse(t, strings.Replace(web("web:1", env, ""), "spec: {", "spec: {strategy: {type: Recreate}, ", 1))
+	}
+	for pendingKey, want := range map[string]string{"new": "", "old": `settings: has no key "old"`} {
+		r := edit(t, settings("old: v"), settings("new: v"))
+		r.RestartOnChange = true
+		r.Edit.Others = user(pendingKey)
+		servingNode(slices.Concat(r.Before, user("old"))...).wantHold(t, r, want)
 	}
 }
