@@ -110,6 +110,12 @@ linters:
           msg: it deletes through mount points; use filetree.Remove
         - pattern: ^v1\.IsControlledBy$
           msg: it ignores namespaces; use objectref.IsControlledBy
+        - pattern: ^mountinfo\.(GetMounts.*|PidMountInfo|Mounted)$
+          msg: a container can make it fail; use mounttable, or mountinfo.MountedFast
+        - pattern: ^mount\.(\w+\.)?(ParseMountInfo|ListProcMounts|List|SearchMountPoints|GetMountRefs|GetDeviceNameFromMount|IsMountPoint|IsNotMountPoint|CleanupMount.*)$
+          msg: a container can forge the mounts that it reads; use mounttable
+        - pattern: ^(cgroups\.(GetCgroupMounts|FindCgroupMountpoint.*|GetOwnCgroupPath)|procfs\.(\w+\.)?(GetMounts|GetProcMounts|MountInfo))$
+          msg: a container can make it fail; use cgroupfs.V1Mounts or mounttable
         - pattern: ^fmt\.Print
           msg: write to an io.Writer
       analyze-types: true

@@ -63,7 +63,7 @@ func isExternalDir(dir string) bool {
 		entries, _ := os.ReadDir(dir) // a dangling link is replaced
 		return len(entries) > 0
 	}
-	mounted, _ := mountinfo.Mounted(dir) // the commit reports a directory that cannot be moved
+	mounted, _, _ := mountinfo.MountedFast(dir) // the commit reports a directory that cannot be moved
 	return mounted
 }
 

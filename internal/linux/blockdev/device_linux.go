@@ -10,7 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	"k8s.io/mount-utils"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // ErrNoDevice is matched by Open's error for a path that is not a block device.
@@ -116,10 +117,10 @@ func (d *Device) openExclusive(flags int) (*os.File, error) {
 // users describes the visible users of the device.
 func (d *Device) users() string {
 	var users []string
-	infos, _ := mount.ParseMountInfo("/proc/self/mountinfo") // best effort: only the message depends on it
+	infos, _ := mounttable.Read(nil) // best effort: only the message depends on it
 	for _, info := range infos {
 		if info.Source == d.Path || unix.Mkdev(uint32(info.Major), uint32(info.Minor)) == d.Number {
-			users = append(users, "mounted on "+info.MountPoint)
+			users = append(users, "mounted on "+info.Mountpoint)
 		}
 	}
 

@@ -15,10 +15,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/opencontainers/cgroups"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // A Value is an optional number.
@@ -93,27 +98,40 @@ func New() (*Tree, error) {
 	if cgroups.IsCgroup2UnifiedMode() {
 		return newTree(true, map[string]string{"": root}), nil
 	}
-	mounts, err := cgroups.GetCgroupMounts(true)
+	dirs, err := V1Mounts()
 	if err != nil {
-		return nil, fmt.Errorf("find cgroup filesystems: %w", err)
-	}
-
-	dirs := map[string]string{}
-	for _, mount := range mounts {
-		for _, controller := range mount.Subsystems {
-			if _, seen := dirs[controller]; !seen {
-				dirs[controller] = mount.Mountpoint
-			}
-		}
-	}
-
-	if cgroups.IsCgroup2HybridMode() {
-		dirs[""] = filepath.Join(root, "unified")
+		return nil, err
 	}
 	if len(dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
 	return newTree(false, dirs), nil
+}
+
+// V1Mounts returns the mount point of each cgroup v1 controller and named hierarchy. On a hybrid
+// host, the key "" has the mount point of the v2 hierarchy.
+func V1Mounts() (map[string]string, error) {
+	mounts, err := mounttable.Read(mountinfo.FSTypeFilter("cgroup"))
+	if err != nil {
+		return nil, fmt.Errorf("find cgroup filesystems: %w", err)
+	}
+	controllers, err := cgroups.ParseCgroupFile("/proc/self/cgroup")
+	if err != nil {
+		return nil, fmt.Errorf("list cgroup controllers: %w", err)
+	}
+
+	dirs := map[string]string{}
+	for _, m := range slices.Backward(mounts) { // The first mount of a hierarchy wins.
+		for option := range strings.SplitSeq(m.VFSOptions, ",") {
+			if _, isController := controllers[option]; isController {
+				dirs[strings.TrimPrefix(option, cgroups.CgroupNamePrefix)] = m.Mountpoint
+			}
+		}
+	}
+	if cgroups.IsCgroup2HybridMode() {
+		dirs[""] = filepath.Join(root, "unified")
+	}
+	return dirs, nil
 }
 
 func newTree(unified bool, dirs map[string]string) *Tree {

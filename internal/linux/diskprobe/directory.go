@@ -3,13 +3,12 @@ package diskprobe
 import (
 	"context"
 	"net/url"
-	"os"
 	"slices"
-	"strings"
 
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // Contains reports whether other is the directory e or is beneath it. Both are results of Locate.
@@ -58,10 +57,4 @@ func (inv *Inventory) DirectoryUser(ctx context.Context, path, pv string) (strin
 }
 
 // Mounts returns the mounts of this process's namespace.
-func Mounts() ([]*mountinfo.Info, error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	return mountinfo.GetMountsFromReader(strings.NewReader(clipFields(string(text))), nil)
-}
+func Mounts() ([]*mountinfo.Info, error) { return mounttable.Read(nil) }

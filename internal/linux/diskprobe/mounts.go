@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // A mount is one line of a mountinfo file; see proc_pid_mountinfo(5).
@@ -85,11 +87,11 @@ func hostMounts() *mountTable {
 }
 
 func readMounts(path string) (*mountTable, error) {
-	text, err := os.ReadFile(path)
+	infos, err := mounttable.ReadFile(path, nil)
 	if err != nil {
 		return nil, err
 	}
-	return parseMounts(string(text))
+	return newMountTable(infos), nil
 }
 
 // tables returns every mount table that can be seen.
@@ -98,11 +100,7 @@ func (v *view) tables() []*mountTable {
 	return slices.DeleteFunc([]*mountTable{own, v.hostMounts()}, func(t *mountTable) bool { return t == nil })
 }
 
-func parseMounts(text string) (*mountTable, error) {
-	infos, err := mountinfo.GetMountsFromReader(strings.NewReader(clipFields(text)), nil)
-	if err != nil {
-		return nil, fmt.Errorf("parse the mount table: %w", err)
-	}
+func newMountTable(infos []*mountinfo.Info) *mountTable {
 	n := len(infos)
 	t := &mountTable{
 		byID:         make(map[uint64]*mount, n),
@@ -132,29 +130,7 @@ func parseMounts(text string) (*mountTable, error) {
 			parent.children = append(parent.children, m)
 		}
 	}
-	return t, nil
-}
-
-// clipFields shortens very long fields, because the parser rejects the whole table if one line
-// exceeds 64 KiB. A tenant can produce such a line by moving the source of a subPath mount into a
-// deep directory. Containment is decided by the beginning of a path, which is preserved.
-func clipFields(text string) string {
-	const maxField = 12 << 10
-	var clipped strings.Builder
-	clipped.Grow(len(text))
-	for line := range strings.Lines(text) {
-		if len(line) > maxField {
-			fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
-			for i, field := range fields {
-				if len(field) > maxField {
-					fields[i] = strings.TrimRight(field[:maxField], `\01234567`) // never half an escape sequence
-				}
-			}
-			line = strings.Join(fields, " ") + "\n"
-		}
-		clipped.WriteString(line)
-	}
-	return clipped.String()
+	return t
 }
 
 // parseNumber reads a device number written as MAJOR:MINOR.

@@ -1,10 +1,12 @@
 package diskprobe
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -55,4 +57,9 @@ func FuzzParseMounts(f *testing.F) {
 			}
 		}
 	})
+}
+
+func parseMounts(text string) (*mountTable, error) {
+	infos, err := mounttable.Parse(strings.NewReader(text), nil)
+	return newMountTable(infos), err
 }

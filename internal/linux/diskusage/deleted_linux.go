@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // deletedSuffix ends the path that /proc shows for a file that was unlinked.
@@ -142,14 +144,9 @@ func RootMount(pid int) (Mount, error) {
 
 // mountsOf returns the mounts that a process sees, by ID.
 func mountsOf(pid int) (map[uint64]*mountinfo.Info, error) {
-	table, err := os.Open(procDir(pid) + "mountinfo")
+	list, err := mounttable.ReadFile(procDir(pid)+"mountinfo", nil)
 	if err != nil {
 		return nil, err
-	}
-	defer table.Close()
-	list, err := mountinfo.GetMountsFromReader(table, nil)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", table.Name(), err)
 	}
 	mounts := make(map[uint64]*mountinfo.Info, len(list))
 	for _, m := range list {

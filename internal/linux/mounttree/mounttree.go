@@ -1,7 +1,7 @@
 // Package mounttree removes directories that may contain mount points, without ever deleting
 // mounted content.
 //
-// It reads /proc/self/mountinfo and changes only mounts and files below the given directory. Calls
+// It reads the mount table and changes only mounts and files below the given directory. Calls
 // for different directories may be concurrent.
 package mounttree
 
@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // Remove unmounts everything below dir and then deletes dir. It deletes nothing while any mount
@@ -77,55 +78,23 @@ func unmountPoint(point string) error {
 	return nil
 }
 
+// mountsBelow returns the mount points strictly below dir, in the order of the mount table, where a
+// mount follows the one that it is mounted on.
 func mountsBelow(dir string) ([]string, error) {
-	data, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	return pointsBelow(string(data), dir)
-}
-
-// escaper escapes a path as the kernel does in mountinfo.
-var escaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
-
-// pointsBelow returns the mount points strictly below dir, in the order of the mountinfo table
-// (proc(5)), where a mount follows the one that it is mounted on.
-//
-// The mountinfo package rejects a whole table if one line is malformed or exceeds 64 KiB. It is
-// therefore given only the lines that mention dir, so that an unrelated mount cannot block a
-// removal. An error in one of those lines is returned, because it may hide a mount.
-func pointsBelow(table, dir string) ([]string, error) {
-	prefix := strings.TrimSuffix(dir, "/") + "/"
-	mention := " " + escaper.Replace(prefix)
-	var relevant strings.Builder
-	for line := range strings.SplitSeq(table, "\n") {
-		if strings.Contains(line, mention) {
-			relevant.WriteString(omitLongFields(line) + "\n")
-		}
-	}
-
-	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(relevant.String()), nil)
+	mounts, err := mounttable.Read(nil)
 	if err != nil {
 		return nil, fmt.Errorf("list mounts below %s: %w", dir, err)
 	}
+	return pointsBelow(mounts, dir), nil
+}
+
+func pointsBelow(mounts []*mountinfo.Info, dir string) []string {
+	prefix := strings.TrimSuffix(dir, "/") + "/"
 	var points []string
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Mountpoint, prefix) {
 			points = append(points, m.Mountpoint)
 		}
 	}
-	return points, nil
-}
-
-// omitLongFields replaces the oversized fields of a mountinfo line, such as the options of an
-// overlay with many layers. It never changes the mount point.
-func omitLongFields(line string) string {
-	const mountPointField, maxFieldBytes = 4, 4 << 10
-	fields := strings.Split(line, " ")
-	for i, field := range fields {
-		if i != mountPointField && len(field) > maxFieldBytes {
-			fields[i] = "omitted"
-		}
-	}
-	return strings.Join(fields, " ")
+	return points
 }

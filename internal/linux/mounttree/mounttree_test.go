@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -24,7 +25,6 @@ func TestPointsBelow(t *testing.T) {
 	for _, tc := range []struct {
 		name, dir, table string
 		want             []string
-		wantErr          bool
 	}{
 		{name: "strictly below", dir: "/run/holdfast/a", table: table, want: []string{"/run/holdfast/a/netns/x", `/run/holdfast/a/with space\`}},
 		{name: "escapes in dir", dir: "/a \t\n\\", table: `2 1 0:1 / /a\040\011\012\134/m rw - tmpfs tmpfs rw`, want: []string{"/a \t\n\\/m"}},
@@ -35,18 +35,13 @@ func TestPointsBelow(t *testing.T) {
 			table: "2 1 0:1 / /a/m rw - overlay overlay rw,lowerdir=" + long + "\n3 1 0:2 / /a/n rw - tmpfs tmpfs rw\n",
 		},
 		{name: "long root", dir: "/a", table: "2 1 0:1 " + long + " /a/m rw - ext4 /dev/sda rw\n", want: []string{"/a/m"}},
-		{
-			name: "long and malformed lines elsewhere", dir: "/a", want: []string{"/a/m"},
-			table: "2 1 0:1 / " + long + " rw - tmpfs tmpfs rw\n3 1 /b\n4 1 0:2 / /a/m rw - tmpfs tmpfs rw\n",
-		},
-		{name: "malformed line below dir", dir: "/a", table: "2 1 0:1 / /a/m rw\n", wantErr: true},
-		{name: "long mount point below dir", dir: "/a", table: "2 1 0:1 / /a" + long + " rw - tmpfs tmpfs rw\n", wantErr: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			got, err := pointsBelow(tc.table, tc.dir)
-			if (err != nil) != tc.wantErr {
-				t.Fatalf("got error %v, want one: %t", err, tc.wantErr)
+			mounts, err := mounttable.Parse(strings.NewReader(tc.table), nil)
+			if err != nil {
+				t.Fatal(err)
 			}
+			got := pointsBelow(mounts, tc.dir)
 			if diff := cmp.Diff(got, tc.want); diff != "" {
 				t.Errorf("mount points (-got +want):\n%s", diff)
 			}

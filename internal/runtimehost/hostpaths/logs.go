@@ -9,6 +9,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // logDirs are the directories of a logArea.
@@ -69,7 +71,7 @@ func checkUnused(path string) error {
 	}
 
 	// A bind mount has a directory of its filesystem as its root, unlike a volume that is dedicated to logs.
-	bindMounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
+	bindMounts, err := mounttable.Read(func(m *mountinfo.Info) (skip, stop bool) {
 		isBindMount := m.Mountpoint == resolved && m.Root != "/"
 		return !isBindMount, false
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -165,7 +166,7 @@ func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.
 
 // mountNotes warns of each mount below a directory that the owner may remove. A privileged pod can leave such a mount in its claim.
 func mountNotes(dir string) (notes []string) {
-	mounts, _ := mountinfo.GetMounts(mountinfo.PrefixFilter(dir)) // The notes are only advice.
+	mounts, _ := mounttable.Read(mountinfo.PrefixFilter(dir)) // The notes are only advice.
 	for _, m := range mounts {
 		note := m.Mountpoint + " is a mount point: unmount it before you remove " + dir + ", or its files are deleted too"
 		if m.Mountpoint != dir && !slices.Contains(notes, note) {

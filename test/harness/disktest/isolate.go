@@ -6,9 +6,9 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -38,7 +38,7 @@ func restart(env []string) error {
 	}
 	// This namespace's copies of other tests' mounts would keep their devices busy in the same way.
 	// They are private by now, so unmounting them does not affect the originals.
-	mounts, err := mountinfo.GetMounts(nil) // of this thread
+	mounts, err := mounttable.Read(nil) // of this thread
 	if err != nil {
 		return err
 	}

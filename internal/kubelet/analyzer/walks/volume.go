@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // A filesystem counts as unchanged while its usage stays within these amounts, as it does with only logs.
@@ -136,7 +137,7 @@ func remote(magic uint32, device uint64) bool {
 	case unix.FUSE_SUPER_MAGIC:
 		// Some FUSE filesystems are local, such as mergerfs.
 		types := []string{"fuse.sshfs", "fuse.rclone", "fuse.s3fs", "fuse.gcsfuse", "fuse.glusterfs", "fuse.ceph-fuse", "fuse.juicefs"}
-		mounts, err := mountinfo.GetMounts(mountinfo.FSTypeFilter(types...))
+		mounts, err := mounttable.Read(mountinfo.FSTypeFilter(types...))
 		return err == nil && slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == device })
 	default:
 		return false

@@ -13,6 +13,8 @@ import (
 
 	"github.com/opencontainers/cgroups"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
 // root is where every distribution mounts the cgroup filesystems.
@@ -30,22 +32,8 @@ func detect() (tree, error) {
 	if cgroups.IsCgroup2UnifiedMode() {
 		return tree{unified: true, dirs: map[string]string{"": root}}, nil
 	}
-	mounts, err := cgroups.GetCgroupMounts(true)
-	if err != nil {
-		return tree{}, err
-	}
-	t := tree{dirs: map[string]string{}}
-	for _, mount := range mounts {
-		for _, controller := range mount.Subsystems {
-			if _, seen := t.dirs[controller]; !seen {
-				t.dirs[controller] = mount.Mountpoint
-			}
-		}
-	}
-	if cgroups.IsCgroup2HybridMode() {
-		t.dirs[""] = filepath.Join(root, "unified")
-	}
-	return t, nil
+	dirs, err := cgroupfs.V1Mounts()
+	return tree{dirs: dirs}, err
 }
 
 // mounts returns the distinct mount points; controllers may share one.

@@ -9,7 +9,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-	"k8s.io/mount-utils"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // mounted reports whether path, which may be a file, is a mount point. It neither follows symlinks
@@ -21,8 +22,8 @@ func mounted(path string) (bool, error) {
 		return false, &fs.PathError{Op: "statx", Path: path, Err: err}
 	}
 	if stat.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT == 0 {
-		infos, err := mount.ParseMountInfo("/proc/self/mountinfo") // kernels before 5.8
-		return slices.ContainsFunc(infos, func(i mount.MountInfo) bool { return i.MountPoint == path }), err
+		infos, err := mounttable.Read(mountinfo.SingleEntryFilter(path)) // kernels before 5.8
+		return len(infos) > 0, err
 	}
 	return stat.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
 }
@@ -33,7 +34,7 @@ func checkNoOtherMount(dir string) error {
 	if isMount, _ := mounted(dir); !isMount { // After an error, the driver decides.
 		return nil
 	}
-	mounts, err := mountinfo.GetMounts(nil)
+	mounts, err := mounttable.Read(nil)
 	if err != nil {
 		return err
 	}
@@ -69,7 +70,7 @@ func mountPoints(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(parent, filepath.Base(dir))))
+	mounts, err := mounttable.Read(mountinfo.PrefixFilter(filepath.Join(parent, filepath.Base(dir))))
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/mount-utils"
@@ -20,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // mountDisk mounts the filesystem on a local PersistentVolume's device at upstream's global mount
@@ -40,7 +42,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		case err != nil:
 			return "", err
 		case mountInfo == nil: // nothing is mounted here
-		case mountInfo.Source == dev.Path || unix.Mkdev(uint32(mountInfo.Major), uint32(mountInfo.Minor)) == dev.Number:
+		case isMountOf(mountInfo, dev):
 			return point, h.forgetFormatting(v.Dir)
 		default:
 			return "", fmt.Errorf("%s is mounted on %s instead of %s: unmount it", mountInfo.Source, point, dev.Path)
@@ -102,6 +104,11 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		return "", errors.Join(err, os.Remove(target))
 	}
 	return target, h.forgetFormatting(v.Dir)
+}
+
+// isMountOf reports whether m is a mount of the filesystem on dev.
+func isMountOf(m *mountinfo.Info, dev *blockdev.Device) bool {
+	return m.Source == dev.Path || unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == dev.Number
 }
 
 // A disk contains the inputs of planDisk other than the device's content.
@@ -245,7 +252,7 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 }
 
 // topMountOn returns the topmost mount on path, or nil if there is none.
-func topMountOn(path string) (*mount.MountInfo, error) {
+func topMountOn(path string) (*mountinfo.Info, error) {
 	isMount, err := mounted(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -256,13 +263,13 @@ func topMountOn(path string) (*mount.MountInfo, error) {
 	if err != nil && !stale(err) {
 		return nil, err
 	}
-	infos, err := readMounts()
+	infos, err := mounttable.Read(nil)
 	if err != nil {
 		return nil, err
 	}
 	for _, info := range slices.Backward(infos) { // the last entry is on top
-		if info.MountPoint == path {
-			return &info, nil
+		if info.Mountpoint == path {
+			return info, nil
 		}
 	}
 	return nil, fmt.Errorf("%s is mounted but missing from the mount table", path)

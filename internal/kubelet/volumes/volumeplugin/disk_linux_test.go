@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -87,7 +86,7 @@ func TestDisk(t *testing.T) {
 			global := string(h.layout) + "/plugins/kubernetes.io/local-volume/mounts/pv-1"
 			on, err := topMountOn(global)
 			testkit.Must(t, err)
-			if on == nil || on.Source != device || !slices.Contains(on.MountOptions, "noatime") {
+			if on == nil || on.Source != device || !hasOption(on.Options, "noatime") {
 				t.Errorf("mounted: %+v", on)
 			}
 
@@ -144,7 +143,7 @@ func TestDiskOfAReader(t *testing.T) {
 			setUp(t, h, v)
 			on, err := topMountOn(h.layout.Disk(v.Dir))
 			testkit.Must(t, err)
-			if on == nil || !slices.Contains(on.SuperOptions, want) {
+			if on == nil || !hasOption(on.VFSOptions, want) {
 				t.Errorf("got the mount %+v, want the option %s", on, want)
 			}
 			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))

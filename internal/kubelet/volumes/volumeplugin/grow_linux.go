@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -47,18 +46,20 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 			return err
 		case mountInfo == nil:
 			continue
-		case slices.Contains(mountInfo.SuperOptions, "ro"):
+		case !isMountOf(mountInfo, dev):
+			return fmt.Errorf("%s is mounted on %s instead of %s: unmount it", mountInfo.Source, point, dev.Path)
+		case hasOption(mountInfo.VFSOptions, "ro"):
 			return fmt.Errorf("the filesystem on %s is mounted read-only and cannot grow", dev.Path)
 		}
 		run := utilexec.New()
 		cancellable := func(name string, args ...string) utilexec.Cmd { return run.CommandContext(ctx, name, args...) }
 		resizer := mount.NewResizeFs(commands{run, cancellable})
-		done, err := resizer.Resize(mountInfo.Source, point)
+		done, err := resizer.Resize(dev.Path, point)
 		if err != nil {
-			return fmt.Errorf("grow the filesystem on %s: %s", mountInfo.Source, explainResizeError(err.Error()))
+			return fmt.Errorf("grow the filesystem on %s: %s", dev.Path, explainResizeError(err.Error()))
 		}
 		if !done {
-			return fmt.Errorf("blkid finds no filesystem on %s, which is mounted", mountInfo.Source)
+			return fmt.Errorf("blkid finds no filesystem on %s, which is mounted", dev.Path)
 		}
 		return nil
 	}

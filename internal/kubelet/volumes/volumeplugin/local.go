@@ -120,7 +120,14 @@ func checkSameDir(source, dir string) error {
 
 // usedByPods reports whether a directory is bind mounted as any pod's local volume.
 func (h *Host) usedByPods(dir string) (bool, error) {
-	refs, err := h.mounter.GetMountRefs(dir)
+	resolved, err := filepath.EvalSymlinks(dir)
+	if errors.Is(err, fs.ErrNotExist) || stale(err) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	refs, err := bindsOf(resolved)
 	if err != nil {
 		return false, fmt.Errorf("find the users of %s: %w", dir, err)
 	}

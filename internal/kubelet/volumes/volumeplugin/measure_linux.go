@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/projectquota"
 	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
 )
@@ -227,12 +228,12 @@ func (h *Host) isWholeFilesystem(path string, disk *unix.Statfs_t) (bool, error)
 // wholeMount reports whether the mount with the given ID exposes the root of its filesystem. table
 // is in the format of /proc/self/mountinfo; listed is false if it lacks that ID.
 func wholeMount(table io.Reader, id uint64) (whole, listed bool, err error) {
-	mounts, err := mountinfo.GetMountsFromReader(table, func(m *mountinfo.Info) (skip, stop bool) {
+	mounts, err := mounttable.Parse(table, func(m *mountinfo.Info) (skip, stop bool) {
 		match := uint64(m.ID) == id
 		return !match, match
 	})
 	if err != nil {
-		return false, false, fmt.Errorf("read the mount table: %w", err)
+		return false, false, err
 	}
 	if len(mounts) == 0 {
 		return false, false, nil

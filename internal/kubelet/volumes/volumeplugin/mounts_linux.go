@@ -8,11 +8,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // mountTmpfs mounts a tmpfs of at most size bytes on dir; 0 means the kernel's default, half of the
@@ -75,25 +79,46 @@ func mountedAt(parent int, name string) (bool, error) {
 	return false, nil
 }
 
-// readMounts returns this process's mounts in mount order.
-func readMounts() ([]mount.MountInfo, error) {
-	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`) // the parser leaves the kernel's escapes
-	for i := range infos {
-		infos[i].MountPoint = unescape.Replace(infos[i].MountPoint)
-	}
-	return infos, err
-}
-
 // mountPoints returns this process's mount points in mount order.
 func mountPoints() ([]string, error) {
-	infos, err := readMounts()
+	infos, err := mounttable.Read(nil)
 	if err != nil {
 		return nil, err
 	}
 	points := make([]string, 0, len(infos))
 	for _, info := range infos {
-		points = append(points, info.MountPoint)
+		points = append(points, info.Mountpoint)
+	}
+	return points, nil
+}
+
+// hasOption reports whether a comma-separated list of mount options contains option.
+func hasOption(options, option string) bool {
+	return slices.Contains(strings.Split(options, ","), option)
+}
+
+// bindsOf returns the mount points of the bind mounts of dir, which is a path without symlinks.
+func bindsOf(dir string) ([]string, error) {
+	mounts, err := mounttable.Read(nil)
+	if err != nil {
+		return nil, err
+	}
+	var holder *mountinfo.Info
+	for _, m := range mounts {
+		if mount.PathWithinBase(dir, m.Mountpoint) { // A later mount covers the earlier ones.
+			holder = m
+		}
+	}
+	if holder == nil {
+		return nil, fmt.Errorf("no mount in the mount table contains %s", dir)
+	}
+
+	root := filepath.Join(holder.Root, strings.TrimPrefix(dir, holder.Mountpoint))
+	var points []string
+	for _, m := range mounts {
+		if m != holder && m.Major == holder.Major && m.Minor == holder.Minor && m.Root == root {
+			points = append(points, m.Mountpoint)
+		}
 	}
 	return points, nil
 }

@@ -3,16 +3,16 @@ package volumeplugin
 import (
 	"testing"
 
-	"k8s.io/mount-utils"
+	"github.com/moby/sys/mountinfo"
 )
 
 func TestStoresLabels(t *testing.T) {
-	labeled := []string{"rw", "seclabel"}
-	mounts := []mount.MountInfo{
-		{MountPoint: "/v/nfs"},
-		{MountPoint: "/", SuperOptions: labeled},
-		{MountPoint: "/v/covered", SuperOptions: labeled},
-		{MountPoint: "/v/covered"},
+	const labeled = "rw,seclabel"
+	mounts := []*mountinfo.Info{
+		{Mountpoint: "/v/nfs"},
+		{Mountpoint: "/", VFSOptions: labeled},
+		{Mountpoint: "/v/covered", VFSOptions: labeled},
+		{Mountpoint: "/v/covered"},
 	}
 	for path, want := range map[string]bool{"/v/nfs": false, "/v/nfs/a": false, "/v/nfs2": true, "/v/covered": false} {
 		if got := storesLabels(mounts, path); got != want {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // ensureShared makes dir a shared mount unless dir is within a shared mount already. The runtime
@@ -17,7 +19,7 @@ func ensureShared(dir string) error {
 	if err != nil {
 		return err
 	}
-	mounts, err := mountinfo.GetMounts(nil)
+	mounts, err := mounttable.Read(nil)
 	if err != nil {
 		return err
 	}

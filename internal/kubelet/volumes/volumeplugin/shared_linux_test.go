@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -23,7 +24,7 @@ func TestPropagatedEmptyDirOnPrivateMount(t *testing.T) {
 			testkit.Must(t, os.Chmod(path, 0o700))
 			setUp(t, h, v)
 
-			mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(path))
+			mounts, err := mounttable.Read(mountinfo.PrefixFilter(path))
 			testkit.Must(t, err)
 			if len(mounts) != 1 || !strings.Contains(mounts[0].Optional, "shared:") {
 				t.Errorf("got mounts %+v, want one shared mount", mounts)

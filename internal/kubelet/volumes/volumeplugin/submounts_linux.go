@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // A privileged pod can create mounts in its volume. With Bidirectional propagation they appear on the host and
@@ -91,14 +92,14 @@ func mountsIn(dir *os.File) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	infos, err := readMounts()
+	infos, err := mounttable.Read(nil)
 	if err != nil {
 		return nil, err
 	}
 	var points []string
 	for _, info := range infos {
-		if uint64(info.ParentID) == id {
-			points = append(points, info.MountPoint)
+		if uint64(info.Parent) == id {
+			points = append(points, info.Mountpoint)
 		}
 	}
 	return topsBelow(points, dir.Name()), nil

@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/boltfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // healthyHost is a Debian host with cgroup v2 and no findings.
@@ -244,18 +246,21 @@ func TestQueryRuntime(t *testing.T) {
 
 func TestParsers(t *testing.T) {
 	const controllers = "#subsys_name\thierarchy\ncpu\t1\ncpuacct\t1\nmemory\t2\n"
-	mountinfo := strings.Join([]string{
+	mounts, err := mounttable.Parse(strings.NewReader(strings.Join([]string{
 		"30 20 0:26 / /sys/fs/cgroup ro - tmpfs tmpfs ro,mode=755",
 		"31 30 0:27 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw",
 		"32 30 0:28 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct",
 		"33 30 0:29 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory", "",
-	}, "\n")
+	}, "\n")), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
 	want := Cgroups{V1: []string{"cpu", "cpuacct", "memory"}, V2Mounted: true, Known: true}
-	if diff := cmp.Diff(want, cgroups(mountinfo, controllers, "")); diff != "" {
+	if diff := cmp.Diff(want, cgroups(mounts, controllers, "")); diff != "" {
 		t.Error("hybrid:", diff)
 	}
 	want = Cgroups{V2: []string{"cpu", "memory"}, V2Only: true, V2Mounted: true, Known: true}
-	if diff := cmp.Diff(want, cgroups("31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n", "", "cpu memory\n")); diff != "" {
+	if diff := cmp.Diff(want, cgroups([]*mountinfo.Info{{Mountpoint: "/sys/fs/cgroup", FSType: "cgroup2"}}, "", "cpu memory\n")); diff != "" {
 		t.Error("v2:", diff)
 	}
 	if mem, swap := memory("MemTotal:   2048 kB\nSwapTotal: 1024 kB\n"); mem != 2<<20 || swap != 1<<20 {
@@ -296,9 +301,9 @@ func TestDisk(t *testing.T) {
 }
 
 func TestMountPointOf(t *testing.T) {
-	const table = "3 2 8:3 / /none/data rw - ext4 c rw\n2 1 8:2 / /none rw - ext4 b rw\n"
+	mounts := []*mountinfo.Info{{Mountpoint: "/none/data"}, {Mountpoint: "/none"}}
 	for path, want := range map[string]string{"/none/data": "/none/data", "/none/data/node": "/none/data", "/none/database": "/none", "/other": "/"} {
-		if got := mountPointOf(table, path); got != want {
+		if got := mountPointOf(mounts, path); got != want {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
 	}
@@ -317,7 +322,8 @@ func FuzzParsers(f *testing.F) {
 	f.Add("   0: 0100007F:192B 00000000:0000 0A 0:0 0:0 0 0 0 4711 1\n")
 	f.Add("MemTotal:   2048 kB\nCapEff:\t1f\nnameserver ::1\n")
 	f.Fuzz(func(t *testing.T, s string) {
-		cgroups(s, s, s)
+		mounts, _ := mounttable.Parse(strings.NewReader(s), nil) // empty on error
+		cgroups(mounts, s, s)
 		memory(s)
 		capabilities(s)
 		nameservers(s)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 )
 
@@ -156,15 +157,15 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	}
 	h.Container = container.Detect()
 	h.Limits = container.ReadLimits()
-	mountTable := readText("/proc/self/mountinfo")
-	h.SharedRoot = isRootShared(mountTable)
+	mounts, _ := mounttable.Read(nil) // empty on error
+	h.SharedRoot = isRootShared(mounts)
 	h.Kernel = probeKernel()
-	h.Cgroups = cgroups(mountTable, readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
+	h.Cgroups = cgroups(mounts, readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
 	h.Hybrid = strings.TrimSpace(readText("/sys/fs/cgroup/unified/cgroup.controllers"))
 	h.Memory, h.Swap = memory(readText("/proc/meminfo"))
 	h.Unsynced = unsynced()
 	h.Disk = disk(cfg.Root)
-	h.Disk.MountPoint = mountPointOf(mountTable, h.Disk.Path)
+	h.Disk.MountPoint = mountPointOf(mounts, h.Disk.Path)
 	h.ImageFS = disk(filepath.Join(cfg.Root, "containerd")).Type
 	h.Forwarding = strings.TrimSpace(readText("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables = findIptables()

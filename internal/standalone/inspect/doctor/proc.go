@@ -60,13 +60,9 @@ func memory(meminfo string) (mem, swap int64) {
 	return mem, swap
 }
 
-// cgroups determines which controllers are in which hierarchy. Its arguments are the contents of
-// /proc/self/mountinfo, /proc/cgroups and /sys/fs/cgroup/cgroup.controllers.
-func cgroups(mountTable, controllers, unified string) Cgroups {
-	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), mountinfo.FSTypeFilter("cgroup", "cgroup2"))
-	if err != nil {
-		return Cgroups{}
-	}
+// cgroups determines which controllers are in which hierarchy. controllers and unified are the
+// contents of /proc/cgroups and /sys/fs/cgroup/cgroup.controllers.
+func cgroups(mounts []*mountinfo.Info, controllers, unified string) Cgroups {
 	var c Cgroups
 	for _, m := range mounts {
 		switch m.FSType {
@@ -91,8 +87,7 @@ func cgroups(mountTable, controllers, unified string) Cgroups {
 }
 
 // isRootShared reports whether the mount at / propagates to others.
-func isRootShared(mountTable string) bool {
-	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), nil) // empty on error
+func isRootShared(mounts []*mountinfo.Info) bool {
 	shared := false
 	for _, m := range mounts {
 		if m.Mountpoint == "/" {
@@ -103,11 +98,10 @@ func isRootShared(mountTable string) bool {
 }
 
 // mountPointOf returns the innermost mount point that contains a path.
-func mountPointOf(mountTable, path string) string {
+func mountPointOf(mounts []*mountinfo.Info, path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved
 	}
-	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), nil) // empty on error
 	point := "/"
 	for _, m := range mounts {
 		if len(m.Mountpoint) > len(point) && strings.HasPrefix(path+"/", m.Mountpoint+"/") {
