@@ -120,6 +120,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 	// Each wrapper adds one step to a pod's termination. The last wrapper is called first.
 	var wrapped podworker.Syncer = unpreparingSyncer{syncer, resources.claims}
+	wrapped = detachingSyncer{wrapped, volumes.inTree.DetachDeepSubPaths}
 	wrapped = drainingSyncer{wrapped, e.WaitDrained}
 	wrapped = thawingSyncer{wrapped, podFreezer}
 	workers := podworker.New(podworker.Config{

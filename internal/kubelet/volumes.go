@@ -24,6 +24,7 @@ import (
 // drivers, device plugins and DRA drivers register.
 type volumeGroup struct {
 	manager *volumemanager.Manager
+	inTree  *volumeplugin.Host
 	csi     *csi.Host
 	csiNode *csinode.Publisher
 	plugins *pluginregistry.Registry
@@ -111,7 +112,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 	objects.store.Subscribe(manager.Trigger)
 	objects.certificates.Subscribe(manager.Trigger)
 
-	return &volumeGroup{manager: manager, csi: csiHost, csiNode: csiNode, plugins: plugins}
+	return &volumeGroup{manager: manager, inTree: inTree, csi: csiHost, csiNode: csiNode, plugins: plugins}
 }
 
 // listedAsAttached returns the value of [csi.Config.ListedAsAttached].

@@ -53,6 +53,36 @@ func TestMovedSubPathAffectsNoOtherVolume(t *testing.T) {
 	}
 }
 
+func TestDetachDeepSubPaths(t *testing.T) {
+	h := newHost(t)
+	deep := strings.Repeat(strings.Repeat(" ", 255)+"/", 70) + "x"
+	subPath := func(index int) string {
+		return h.layout.SubPath(SubPath{PodUID: uid, VolumeDir: "data", Container: "app", Index: index})
+	}
+	for _, tc := range []struct {
+		name, point, movedTo string
+		wantMounted          bool
+	}{
+		{"deep subPath", subPath(0), deep, false},
+		{"shallow subPath", subPath(1), "a/b", true},
+		{"another program's mount", t.TempDir(), deep, true},
+	} {
+		volume := t.TempDir()
+		testkit.Must(t, os.MkdirAll(tc.point, 0o755))
+		testkit.Must(t, osthread.RunUnshared(0, func() error {
+			if err := mountAndMove(volume, tc.point, tc.movedTo); err != nil {
+				return err
+			}
+			h.DetachDeepSubPaths()
+			got, err := mounted(tc.point)
+			if got != tc.wantMounted {
+				t.Errorf("%s: got mounted: %t, want %t", tc.name, got, tc.wantMounted)
+			}
+			return err
+		}))
+	}
+}
+
 // mountAndMove mounts a tmpfs on volume, binds one of its directories on subPath, and then moves that
 // directory to the relative path to.
 func mountAndMove(volume, subPath, to string) (err error) {

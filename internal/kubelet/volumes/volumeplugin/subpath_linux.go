@@ -9,10 +9,12 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // A SubPath describes one subPath mount of a container.
@@ -301,6 +303,37 @@ func (h *Host) CleanSubPaths(ctx context.Context, uid types.UID) error {
 		return fmt.Errorf("unmount the subPaths of pod %s: %w", uid, err)
 	}
 	return removeTree(ctx, top)
+}
+
+// DetachDeepSubPaths detaches each subPath mount whose directory a container has moved to a path
+// longer than PATH_MAX. Such a path can make a line of the mount table too long for containerd and
+// runc, which then fail for every pod. A running container keeps its own copy of the mount, and the
+// container's next start binds the subPath again. Errors are logged.
+func (h *Host) DetachDeepSubPaths() {
+	pods, err := filepath.EvalSymlinks(h.layout.Pods())
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	var mounts []*mountinfo.Info
+	if err == nil {
+		mounts, err = mounttable.Read(func(m *mountinfo.Info) (skip, stop bool) { return len(m.Root) <= unix.PathMax, false })
+	}
+	if err != nil {
+		h.log.Warn("cannot check the subPath mounts", "err", err)
+		return
+	}
+
+	// No pod can write to the directories of this pattern: pod, volume, container and index.
+	pattern := filepath.Join(globQuote(pods), "*", filepath.Base(h.layout.SubPaths("")), "*", "*", "*")
+	for _, m := range mounts {
+		if isSubPath, _ := filepath.Match(pattern, m.Mountpoint); !isSubPath { // The pattern is valid.
+			continue
+		}
+		h.log.Warn("detaching a subPath mount whose directory was moved to a very long path", "path", m.Mountpoint)
+		if err := detach(m.Mountpoint); err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL: detached concurrently
+			h.log.Warn("cannot detach a subPath mount", "err", err)
+		}
+	}
 }
 
 // globQuote escapes the glob metacharacters in path.
