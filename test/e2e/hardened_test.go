@@ -159,7 +159,7 @@ func TestEditsKeepPodsThatCannotBeReplaced(t *testing.T) {
 	})
 	n.subtest("it would wait for data", func(*testing.T) {
 		n.write("db.yaml", db("db", "", hostData(dir))+claimOf("db", "4Mi"))
-		n.awaitState("db", "Held", "Deployment default/other uses hostPath "+dir)
+		n.awaitState("db", "Held", "Deployment default/other runs the same program on the files in hostPath "+dir)
 		wantUntouched()
 	})
 	n.subtest("it would not be admitted", func(t *testing.T) {
