@@ -70,6 +70,9 @@ func newApplication(name string, record *revision.Record) *application {
 	if record.Mode == revision.Paused && len(record.StoppedWorkloads) == 0 {
 		record.PausedByOwner = true // 0.7.0 and earlier did not record that
 	}
+	if record.StoppedBoot != "" && record.StoppedBoot != datacheck.BootID() {
+		record.StoppedData = datacheck.AfterReboot(record.StoppedData)
+	}
 	a := &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now(), downDeadline: time.Now()}
 	if a.run != stopped && !record.Incomplete { // otherwise no check of the data will come
 		a.downDeadline = time.Now().Add(downTimeout)

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/sets"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -95,7 +93,7 @@ func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
 	for _, key := range a.runningWorkloads() {
 		d, _ := rollout.Find(a.objects, key)
 		if data := stop.DataOf(ctx, d); len(data) > 0 {
-			a.StoppedData = sets.List(sets.New(a.StoppedData...).Insert(data...))
+			addStoppedData(a.Record, data)
 			a.DownWorkloads = append(without(a.DownWorkloads, key), key)
 		}
 	}
@@ -144,8 +142,11 @@ func (c *Controller) confirmPaused(ctx context.Context, a *application) {
 	isOfStopped := func(data poddata.Location) bool { return mounts(stopped, data) && !mounts(running, data) }
 	a.missing = slices.DeleteFunc(a.missingData(a.search.gone, c.facts(a)), func(g datacheck.Gone) bool { return isOfStopped(g.Data) })
 
+	a.noteMissed(a.missing)
+
 	isChecked := a.search.hasResult || len(a.StoppedData) == 0
 	if isChecked && len(a.missing) == 0 {
+		a.EmptiedData = a.withEmptied(a.search.gone, running)
 		a.DownWorkloads = nil
 		a.StoppedData = slices.DeleteFunc(slices.Clone(a.StoppedData), func(data poddata.Location) bool {
 			return mounts(running, data) && !mounts(stopped, data)

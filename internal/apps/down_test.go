@@ -149,7 +149,7 @@ func TestDownOfAPausedApplication(t *testing.T) {
 				for _, wait := range []time.Duration{time.Second, 2 * downTimeout} {
 					time.Sleep(wait)
 					problems := fmt.Sprint(*n.held.Load())
-					if n.holdsPods() != tc.wantHeld || strings.Contains(problems, "since the stop") != tc.wantHeld {
+					if n.holdsPods() != tc.wantHeld || strings.Contains(problems, "since the node was stopped") != tc.wantHeld {
 						t.Errorf("after %v: got held %t with the problems %s, want %t", wait, n.holdsPods(), problems, tc.wantHeld)
 					}
 				}

@@ -175,6 +175,7 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 
 	problems = append(problems, a.skippedChecks()...)
 	problems = append(problems, a.leftBehindProblems()...)
+	problems = append(problems, a.emptiedProblems()...)
 	problems = append(problems, a.updateProblems()...)
 
 	// A correction that fails the checks leaves the failed revision in place, so it stays reported.
@@ -244,6 +245,8 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 			p.Severity = health.Warning
 		}
 		p.Hint = remedy + "; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
+	case a.back != nil && len(a.back.result.Data.Problems) > 0: // which would hold an undo too
+		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, and keep its present volumes", obstacle)
 	case a.back != nil:
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or undo the edit in it", obstacle)
 	default:

@@ -77,7 +77,7 @@ func (a *application) setRun(next runState) {
 		a.DownWorkloads = nil
 	}
 	if next == following {
-		a.StoppedData = nil
+		a.StoppedData, a.MissedData, a.StoppedBoot = nil, nil, ""
 		a.observeSoon()
 	}
 }
@@ -141,7 +141,15 @@ func (c *Controller) confirm(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.reviewDown()
 	a.missing = a.missingData(a.search.gone, c.facts(a))
-	a.setRun(a.confirmedState())
+	next := a.confirmedState()
+	switch next {
+	case following:
+		a.EmptiedData = a.withEmptied(a.search.gone, a.objects)
+	case awaitingData:
+		a.noteMissed(a.missing)
+	default:
+	}
+	a.setRun(next)
 }
 
 // confirmedState returns the next state of an unconfirmed application.

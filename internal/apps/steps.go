@@ -29,6 +29,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	c.wakeAt(reviewAt)
 
 	c.reviewLeftBehind(ctx, a)
+	c.reviewEmptied(a)
 	a.reviewAwaitedVolumes(c.facts(a))
 	a.reviewRequest()
 	c.followDownloads(a)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -127,7 +128,8 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 		}
 		// The stop includes the workloads of the fallback, whose data the active revision may not use.
 		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
-		r.StoppedData = sets.List(sets.New(r.StoppedData...).Insert(data...))
+		addStoppedData(r, data)
+		r.EmptiedData = slices.DeleteFunc(slices.Clone(r.EmptiedData), func(l datacheck.LeftBehind) bool { return isWhole || l.Workload == only })
 	})
 }
 

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -91,13 +94,74 @@ func (c *Controller) withGoneData(ctx context.Context, name string, f func(conte
 }
 
 // missingData returns the data without which the active revision must not start. To erase data is how owners start
-// over, so that counts as a move only while the files have a change that is not applied.
+// over, so that counts as a move only while the files have a change that is not applied, or once it has caused a hold.
 func (a *application) missingData(gone []datacheck.Gone, f revision.Facts) []datacheck.Gone {
 	f.Requested = revision.NoChange
 	isEdited := f.Source == "" || a.Change(f) == revision.Edited
 	return slices.DeleteFunc(slices.Clone(gone), func(g datacheck.Gone) bool {
-		return !slices.Contains(a.StoppedData, g.Data) || ((g.Erased || g.Guarded) && !isEdited)
+		mayBeMoved := isEdited || slices.Contains(a.MissedData, g.Data)
+		return !slices.Contains(a.StoppedData, g.Data) || ((g.Erased || g.Guarded) && !mayBeMoved)
 	})
+}
+
+// addStoppedData records where a stop has found data.
+func addStoppedData(r *revision.Record, data []poddata.Location) {
+	r.StoppedData = sets.List(sets.New(r.StoppedData...).Insert(data...))
+	r.MissedData = sets.List(sets.New(r.MissedData...).Delete(data...))
+	r.StoppedBoot = datacheck.BootID()
+}
+
+// noteMissed records the data for which the application is held. It does nothing while the node only waits for an edit,
+// such as for its images, because the owner may be starting over with that edit.
+func (a *application) noteMissed(missing []datacheck.Gone) {
+	if k := a.forward; a.mayChangeSoon() || (k != nil && len(k.problems()) == 0 && !k.plan.vacated) {
+		return
+	}
+	for _, g := range missing {
+		if !slices.Contains(a.MissedData, g.Data) {
+			a.MissedData = append(slices.Clip(a.MissedData), g.Data)
+		}
+	}
+}
+
+// withEmptied returns [revision.Record.EmptiedData] for a start of some workloads. It omits claims, whose deletion is
+// the usual way to start over.
+func (a *application) withEmptied(gone []datacheck.Gone, workloads []manifest.Document) []datacheck.LeftBehind {
+	emptied := slices.Clone(a.EmptiedData)
+	for _, g := range gone {
+		_, isOnHost := g.Data.HostPath()
+		i := slices.IndexFunc(workloads, func(d manifest.Document) bool { return mounts([]manifest.Document{d}, g.Data) })
+		if i >= 0 && isOnHost && g.Erased && !g.Guarded && slices.Contains(a.StoppedData, g.Data) {
+			emptied = slices.DeleteFunc(emptied, func(l datacheck.LeftBehind) bool { return l.Data == g.Data })
+			emptied = append(emptied, datacheck.LeftBehind{Workload: workloads[i].Key, Data: g.Data, Since: time.Now()})
+		}
+	}
+	return emptied
+}
+
+// reviewEmptied ends the warnings of emptied directories as those of data that an edit has left behind end.
+func (c *Controller) reviewEmptied(a *application) {
+	if len(a.EmptiedData) == 0 {
+		return
+	}
+	a.EmptiedData = slices.DeleteFunc(slices.Clone(a.EmptiedData), func(l datacheck.LeftBehind) bool {
+		return l.HasExpired(time.Now(), a.Phase == revision.Good, a.objects)
+	})
+	c.wakeAt(time.Now().Add(time.Hour))
+}
+
+// emptiedProblems returns a warning for each emptied directory on which the application has started, and still runs.
+func (a *application) emptiedProblems() []health.Problem {
+	var problems []health.Problem
+	for _, l := range a.EmptiedData {
+		if mounts(a.objects, l.Data) {
+			problems = append(problems, a.placeOf(rollout.ObjectOf(l.Workload)).Warning(health.DataLeftBehind, "",
+				fmt.Sprintf("%s has started on %s, which was emptied while it was stopped", l.Workload, l.Data),
+				"if you have moved the data, save what the pods have written since, and correct the files so that they name its new location; "+
+					"otherwise nothing is needed, and this warning ends once the application has worked for a day"))
+		}
+	}
+	return problems
 }
 
 // keepStoppedData forgets the data that the objects of a new active revision do not use.
@@ -115,7 +179,11 @@ func (a *application) describeMissing(missing []datacheck.Gone) (message string,
 	for _, g := range missing {
 		facts = append(facts, g.String())
 	}
-	return "since the stop, " + strings.Join(facts, ", and "),
+	since := "since the stop, "
+	if len(a.DownWorkloads) > 0 {
+		since = "since the node was stopped, "
+	}
+	return since + strings.Join(facts, ", and "),
 		"correct the files so that they name the data's new location, or move the data back; " + datacheck.WithoutDataRemedy(a.name)
 }
 

@@ -133,12 +133,14 @@ func (c *Controller) StartPaused(ctx context.Context, name string) error {
 func (c *Controller) beginRevival(a *application, workloads []manifest.Document, stayStopped []manifest.Key, gone []datacheck.Gone) error {
 	missing := slices.DeleteFunc(a.missingData(gone, c.facts(a)), func(g datacheck.Gone) bool { return !mounts(workloads, g.Data) })
 	if len(missing) > 0 {
+		a.noteMissed(missing)
 		message, remedy := a.describeMissing(missing)
 		return fmt.Errorf("nothing is started, because %s; start the whole application to apply its edits; %s", message, remedy)
 	}
 
 	err := c.enter(a, reviving, func(r *revision.Record) {
 		r.StoppedWorkloads = stayStopped
+		r.EmptiedData = a.withEmptied(gone, workloads)
 		r.PausedByOwner = r.PausedByOwner || len(stayStopped) == 0
 		r.StoppedData = slices.DeleteFunc(slices.Clone(r.StoppedData), func(data poddata.Location) bool { return mounts(workloads, data) })
 	})

@@ -21,15 +21,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
-// undoRemedy begins the remedy of every loss.
-const undoRemedy = "undo or correct the edit"
+// editRemedy begins the remedy of every loss. An undo does not help if the data has left its old volume.
+func (r Result) editRemedy() shellword.Remedy {
+	if r.Vacated {
+		return "correct the edit so that it names the data's new location"
+	}
+	return "undo or correct the edit"
+}
 
 // WithoutCopy returns Problems without their commands, for an edit that other problems hold too. The stop would
 // cost downtime for a copy that releases nothing, and the workload might be unable to start again.
 func (r Result) WithoutCopy() []manifest.Problem {
 	losses := slices.Clone(r.Problems)
 	for i := range losses {
-		losses[i].Hint = undoRemedy + "; to move the data, first solve the edit's other problems, and do not stop the application until then"
+		losses[i].Hint = r.editRemedy()
+		if !r.Vacated {
+			losses[i].Hint += "; to move the data, first solve the edit's other problems, and do not stop the application until then"
+		}
 	}
 	return losses
 }
@@ -51,7 +59,7 @@ func (s *volumeView) copyRemedy(ctx context.Context, e change, snapshot *rollout
 	copies, others := s.earlierCopies(ctx, e, snapshot, switched)
 	losses = slices.Concat(losses, copies)
 	for _, l := range losses {
-		if l.target() == "" || s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
+		if l.target() == "" || s.isVacated(ctx, e, l) {
 			return ""
 		}
 		writers.Insert(s.otherWriters(e, snapshot, l)...)

@@ -32,7 +32,7 @@
 //	outdated.go     whether a volume is a copy, and whether that lacks a write
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
-//	stopped.go      whether a stopped workload still has its data
+//	stopped.go      whether a stopped workload still has its data; volatile.go: which data a reboot erases
 //
 // The package changes and saves nothing. It starts a goroutine only to read a host directory.
 package datacheck
@@ -116,8 +116,9 @@ type Result struct {
 	LeftBehind []LeftBehind
 	// Awaited is [History.Awaited] for the next check.
 	Awaited []poddata.Location
-	// Vacated is set if a directory that the applied revision mounts no longer exists. The owner has moved it for the
-	// edit, so the applied revision must not start either, even while the edit is held.
+	// Vacated is set if a directory that the applied revision mounts no longer exists, or if the edit is held for one
+	// that has been emptied since the stop. The owner has moved the data for the edit, so the applied revision must not
+	// start either.
 	Vacated bool
 }
 
@@ -190,13 +191,14 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	}
 
 	for _, l := range losses {
+		found.Vacated = found.Vacated || volumes.isVacated(ctx, e, l)
 		if l.target() != "" && !slices.Contains(found.Awaited, l.target()) {
 			found.Awaited = append(slices.Clip(found.Awaited), l.target())
 		}
 	}
 	if len(losses) > 0 {
-		remedy := undoRemedy + volumes.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
-		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, losses), remedy)}
+		remedy := found.editRemedy() + volumes.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, e, losses), remedy)}
 	}
 	found.LeftBehind = e.leftBehind(left, isSame)
 	return found, nil
@@ -313,6 +315,13 @@ func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bo
 	return isMoved, isMoved && !isLive
 }
 
+// isVacated reports whether the old volume of a loss no longer exists, or has been emptied since the stop.
+func (s *volumeView) isVacated(ctx context.Context, e change, l loss) bool {
+	volume := l.from.mountAt(l.path).Location
+	found := s.inspect(ctx, volume)
+	return found == absent || (found == emptyDir && slices.Contains(e.Stopped, volume))
+}
+
 // isAwaited reports whether a location is in one of [History.Awaited], under any name.
 func (s *volumeView) isAwaited(e change, l poddata.Location) bool {
 	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
@@ -358,7 +367,7 @@ func (c *Checker) declaredVolumes(ctx context.Context, e change, of container) (
 }
 
 // describe returns the message for losses. It is reported at the workload of the first.
-func (s *volumeView) describe(ctx context.Context, losses []loss) string {
+func (s *volumeView) describe(ctx context.Context, e change, losses []loss) string {
 	var facts []string
 	for _, l := range losses {
 		now := l.to.mountAt(l.path)
@@ -375,6 +384,8 @@ func (s *volumeView) describe(ctx context.Context, losses []loss) string {
 		source := fmt.Sprint("while its data is in ", l.source())
 		if s.inspect(ctx, l.from.mountAt(l.path).Location) == absent {
 			source = fmt.Sprintf("and its former %s no longer exists", l.source())
+		} else if s.isVacated(ctx, e, l) {
+			source = fmt.Sprintf("and its former %s has been emptied", l.source())
 		}
 		subject := "container " + l.to.id.name
 		if l.to.id.workload != losses[0].to.id.workload {

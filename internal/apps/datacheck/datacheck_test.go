@@ -247,7 +247,7 @@ func TestMoveOfTwoVolumes(t *testing.T) {
 func TestRemedyCopiesAllOrNothing(t *testing.T) {
 	for name, tc := range map[string]struct{ second, prepare, want string }{
 		"a temporary volume":  {"emptyDir", "", "undo or correct the edit; or, to start without"},
-		"a typo after mv":     {"host:typo", "mv b moved", "undo or correct the edit; or, to start without"},
+		"a typo after mv":     {"host:typo", "mv b moved", "correct the edit so that it names the data's new location; or, to start without"},
 		"a directory per pod": {`host:new/b,subPathExpr: "$(POD)"`, "", `copy all of the data between "holdfast stop shop" and "holdfast start shop"`},
 		"a volume with other files": {"host:other", "mkdir other; touch other/film", `/HOST/new/a", then update hostPath /HOST/other if it is a copy of hostPath /HOST/b ` +
 			`(or else the application loses all that it has written since that copy), and only then run "holdfast start shop"`},

@@ -40,7 +40,9 @@ func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) (data 
 				continue
 			}
 			// A running pod keeps its directory when that is renamed. Without a pod, the directory may never have existed.
-			if found := s.volumes.inspect(ctx, m.Location); !found.isEmpty() || (found == absent && s.Before.HasReadyPod(d.Key)) {
+			found := s.volumes.inspect(ctx, m.Location)
+			hasData := !found.isEmpty() || (found == absent && s.Before.HasReadyPod(d.Key))
+			if hasData && !s.volumes.checker.isInMemory(ctx, m.Location) {
 				data = append(data, m.Location)
 			}
 		}

@@ -40,6 +40,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -119,6 +120,13 @@ type Record struct {
 	// StoppedData are the claims and directories that had files when the application was stopped, or the node was taken
 	// down. If the owner moves one away, the application does not start on the old path. The next start clears the list.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// StoppedBoot is the host's boot ID at that time. After a reboot, the directories in /tmp and /var/tmp no longer count.
+	StoppedBoot string `json:"stoppedBoot,omitempty"`
+	// MissedData is the part of StoppedData for whose absence the application has been held. An empty volume there is no
+	// longer taken as the wish to start over, even if the owner undoes the edit.
+	MissedData []poddata.Location `json:"missedData,omitempty"`
+	// EmptiedData are the directories of StoppedData that were empty when the application started again. Each is a warning.
+	EmptiedData []datacheck.LeftBehind `json:"emptiedData,omitempty"`
 	// DownWorkloads are the workloads that may have had such files at "holdfast down". They still exist in the API,
 	// unlike after a stop, so the kubelet holds their pods until StoppedData has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`

@@ -10,7 +10,7 @@ const (
 	ManifestNotApplied Code = "ManifestNotApplied"
 	// ChecksSkipped means that an application has the annotation `holdfast.dev/preflight: "false"`, so its edits are applied unchecked.
 	ChecksSkipped Code = "ChecksSkipped"
-	// DataLeftBehind means that a recent edit has taken a claim, a host directory or a mounted key from the path where a workload had it.
+	// DataLeftBehind means that a recent edit has taken a claim, a host directory or a mounted key from the path where a workload had it, or a workload has started on an emptied directory.
 	DataLeftBehind Code = "DataLeftBehind"
 	// RevisionRejected means that the newest commit of the manifest repository is missing one of the node's paths, is too large, is not signed as required, or waits for a confirmation; the last good commit remains applied.
 	RevisionRejected Code = "RevisionRejected"
