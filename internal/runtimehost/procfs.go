@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/daemon"
+	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
 
 // hasFlag reports whether name is followed by value in argv.
@@ -56,11 +57,11 @@ func reap(pid int) { _, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) }
 
 // processMatches reports whether pid is a live process in this PID namespace whose own arguments match.
 func processMatches(pid int, match func(argv []string) bool) bool {
-	data, err := os.ReadFile(procPath(pid, "cmdline"))
-	if err != nil || len(data) == 0 { // exited, or a zombie
+	cmdline, err := procread.Cmdline(procPath(pid, ""))
+	if err != nil || cmdline == "" { // exited, or a zombie
 		return false
 	}
-	argv := strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")
+	argv := strings.Split(strings.TrimRight(cmdline, "\x00"), "\x00")
 	return match(argv) && sameNamespace(pid) && hasExeced(pid)
 }
 

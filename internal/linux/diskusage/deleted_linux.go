@@ -1,9 +1,13 @@
 package diskusage
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"os"
 	"strconv"
 	"strings"
@@ -12,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
+	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
 
 // deletedSuffix ends the path that /proc shows for a file that was unlinked.
@@ -38,33 +43,67 @@ type DeletedFile struct {
 	Bytes uint64 // allocated blocks
 }
 
-// DeletedFiles returns the deleted files that a process has open or mapped, which no walk finds. A
+// A process chooses how much text the kernel prints about it: a path in its maps has no length limit,
+// and can be repeated for each mapping. A search therefore has a budget, in bytes.
+const (
+	searchBudget = 64 << 20
+	entryCost    = 256 // charged for each descriptor and each file that is inspected
+)
+
+var errBudget = errors.New("the budget of the search is used up")
+
+// DeletedFiles returns the deleted files that processes have open or mapped, which no walk finds. A
 // file appears once for each reference. Files without a mount, such as memfds, are omitted, and so
 // are all files before Linux 5.8. It contacts no file server.
-func DeletedFiles(ctx context.Context, pid int) ([]DeletedFile, error) {
-	dir := procDir(pid)
-	links, err := deletedDescriptors(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	maps, err := os.ReadFile(dir + "maps")
-	if err != nil {
-		return nil, err
-	}
-
-	for _, name := range deletedMappings(string(maps)) {
-		links = append(links, dir+"map_files/"+name)
-	}
-	if len(links) == 0 {
-		return nil, nil
-	}
-
-	mounts, err := mountsOf(pid)
-	if err != nil {
-		return nil, err
-	}
+//
+// The result is a lower bound. It omits the processes that cannot be read, and the search ends early
+// when ctx is done or the processes together have used up its budget.
+func DeletedFiles(ctx context.Context, pids ...int) []DeletedFile {
+	b := &budget{left: searchBudget, canceled: ctx.Err}
 	var all []DeletedFile
-	for _, link := range links {
+	for _, pid := range pids {
+		all = append(all, deletedFilesOf(procDir(pid), b)...)
+	}
+	return all
+}
+
+// A budget is the work that a search may still do.
+type budget struct {
+	left     int
+	canceled func() error
+}
+
+// spend charges n bytes, and returns an error if the search must end.
+func (b *budget) spend(n int) error {
+	b.left -= n
+	if b.left < 0 {
+		return errBudget
+	}
+	return b.canceled()
+}
+
+// A chargedReader charges what it reads to a budget.
+type chargedReader struct {
+	source io.Reader
+	budget *budget
+}
+
+func (r chargedReader) Read(p []byte) (int, error) {
+	if err := r.budget.spend(0); err != nil {
+		return 0, err
+	}
+	n, err := r.source.Read(p)
+	r.budget.left -= n
+	return n, err
+}
+
+// deletedFilesOf searches the process whose directory in /proc is dir.
+func deletedFilesOf(dir string, b *budget) (all []DeletedFile) {
+	var mounts map[uint64]*mountinfo.Info
+	for link := range deletedLinks(dir, b) {
+		if b.spend(entryCost) != nil {
+			break
+		}
 		var s unix.Statx_t
 		err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS|unix.STATX_BTIME|unix.STATX_MNT_ID, &s)
 		if err != nil {
@@ -76,61 +115,78 @@ func DeletedFiles(ctx context.Context, pid int) ([]DeletedFile, error) {
 		if !hasMountID || hasAnotherName || !isRegular {
 			continue
 		}
+		if mounts == nil {
+			if mounts, err = mountsOf(dir, b); err != nil {
+				break
+			}
+		}
 		if m := mounts[s.Mnt_id]; m != nil {
 			id := FileID{device: unix.Mkdev(s.Dev_major, s.Dev_minor), inode: s.Ino, born: s.Btime}
 			all = append(all, DeletedFile{ID: id, Mount: mountOf(m), Bytes: s.Blocks * blockSize})
 		}
 	}
-	return all, nil
+	return all
 }
 
-// deletedDescriptors returns the links in a process's fd directory that may be of deleted files.
-func deletedDescriptors(ctx context.Context, dir string) (links []string, err error) {
-	fds, err := os.Open(dir + "fd")
-	if err != nil {
-		return nil, err
-	}
-	defer fds.Close()
-	names, err := fds.Readdirnames(-1)
-	if err != nil {
-		return nil, err
-	}
+// deletedLinks yields the links in a process's fd and map_files directories that may be of deleted files.
+func deletedLinks(dir string, b *budget) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for d, err := range procread.Descriptors(dir) {
+			if err != nil || b.spend(entryCost+len(d.Target)) != nil {
+				return
+			}
+			mayBeDeleted := d.TooLong || strings.HasSuffix(d.Target, deletedSuffix)
+			if mayBeDeleted && !yield(dir+"fd/"+d.Name) {
+				return
+			}
+		}
 
-	target := make([]byte, unix.PathMax)
-	for _, name := range names {
-		if err := ctx.Err(); err != nil {
-			return nil, err
+		maps, err := os.Open(dir + "maps")
+		if err != nil {
+			return
 		}
-		n, err := unix.Readlinkat(int(fds.Fd()), name, target)
-		isTooLongToRead := errors.Is(err, unix.ENAMETOOLONG)
-		isDeleted := err == nil && strings.HasSuffix(string(target[:n]), deletedSuffix)
-		if isDeleted || isTooLongToRead {
-			links = append(links, dir+"fd/"+name)
+		defer maps.Close()
+		for name := range deletedMappings(chargedReader{maps, b}) {
+			if !yield(dir + "map_files/" + name) {
+				return
+			}
 		}
 	}
-	return links, nil
 }
 
-// deletedMappings returns the names in /proc/PID/map_files of the deleted files in /proc/PID/maps.
-func deletedMappings(maps string) (names []string) {
-	for line := range strings.Lines(maps) {
-		if !strings.HasSuffix(line, deletedSuffix+"\n") {
-			continue
-		}
-		addresses, _, _ := strings.Cut(line, " ")
-		from, to, _ := strings.Cut(addresses, "-")
-		start, startErr := strconv.ParseUint(from, 16, 64)
-		end, endErr := strconv.ParseUint(to, 16, 64)
-		if startErr == nil && endErr == nil {
-			names = append(names, fmt.Sprintf("%x-%x", start, end)) // without the leading zeros
+// deletedMappings yields the names in /proc/PID/map_files of the files in /proc/PID/maps that may be
+// deleted. That includes the file of each line that is too long for the buffer.
+func deletedMappings(maps io.Reader) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		lines := bufio.NewReader(maps)
+		for startsLine := true; ; {
+			part, err := lines.ReadSlice('\n')
+			isClipped := errors.Is(err, bufio.ErrBufferFull)
+			if err != nil && !isClipped {
+				return
+			}
+			if startsLine && (isClipped || bytes.HasSuffix(part, []byte(deletedSuffix+"\n"))) {
+				if name, ok := mappingName(part); ok && !yield(name) {
+					return
+				}
+			}
+			startsLine = !isClipped
 		}
 	}
-	return names
+}
+
+// mappingName returns the name in /proc/PID/map_files for the beginning of a line of /proc/PID/maps.
+func mappingName(line []byte) (name string, ok bool) {
+	addresses, _, _ := bytes.Cut(line, []byte(" "))
+	from, to, _ := strings.Cut(string(addresses), "-")
+	start, startErr := strconv.ParseUint(from, 16, 64)
+	end, endErr := strconv.ParseUint(to, 16, 64)
+	return fmt.Sprintf("%x-%x", start, end), startErr == nil && endErr == nil // without the leading zeros
 }
 
 // RootMount returns the mount at a process's root directory.
 func RootMount(pid int) (Mount, error) {
-	mounts, err := mountsOf(pid)
+	mounts, err := mounttable.ReadContainer(procDir(pid) + "mountinfo")
 	if err != nil {
 		return Mount{}, err
 	}
@@ -143,8 +199,13 @@ func RootMount(pid int) (Mount, error) {
 }
 
 // mountsOf returns the mounts that a process sees, by ID.
-func mountsOf(pid int) (map[uint64]*mountinfo.Info, error) {
-	list, err := mounttable.ReadFile(procDir(pid)+"mountinfo", nil)
+func mountsOf(dir string, b *budget) (map[uint64]*mountinfo.Info, error) {
+	table, err := os.Open(dir + "mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	defer table.Close()
+	list, err := mounttable.Parse(chargedReader{table, b}, nil)
 	if err != nil {
 		return nil, err
 	}

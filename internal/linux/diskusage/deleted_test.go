@@ -2,10 +2,14 @@ package diskusage
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -35,10 +39,7 @@ func openFile(t *testing.T, path string) (*os.File, uint64) {
 // isListed reports whether DeletedFiles finds a file of openFile in this process.
 func isListed(t *testing.T, inode uint64) bool {
 	t.Helper()
-	files, err := DeletedFiles(t.Context(), os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	files := DeletedFiles(t.Context(), os.Getpid())
 	return slices.ContainsFunc(files, func(f DeletedFile) bool { return f.ID.inode == inode && f.Bytes > 0 && f.Mount.Type != "" })
 }
 
@@ -87,10 +88,59 @@ func FuzzDeletedMappings(f *testing.F) {
 	f.Add("00400000-00452000 r-xp 00000000 08:02 173521 /a b (deleted)\n../..-1 x (deleted)\n")
 	valid := regexp.MustCompile(`^(0|[1-9a-f][0-9a-f]*)-(0|[1-9a-f][0-9a-f]*)$`)
 	f.Fuzz(func(t *testing.T, maps string) {
-		for _, name := range deletedMappings(maps) {
+		for name := range deletedMappings(strings.NewReader(maps)) {
 			if !valid.MatchString(name) {
 				t.Errorf("%q is no name in map_files", name)
 			}
 		}
 	})
+}
+
+func TestLongLineOfMapsIsClipped(t *testing.T) {
+	const head, bufferSize = "01-02 r--p 0 08:02 1 /", 4096
+	forged := head + strings.Repeat("x", bufferSize-len(head)) + "a-b (deleted)\n"
+	maps := forged + "03-04 r--p 0 08:02 2 /kept\n05-06 r--p 0 08:02 3 /a (deleted)\n"
+	if got := slices.Collect(deletedMappings(strings.NewReader(maps))); !slices.Equal(got, []string{"1-2", "5-6"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+// fakeProcess returns a directory like /proc/PID, with descriptors and long mappings of deleted files.
+func fakeProcess(t *testing.T, descriptors, mappings int) string {
+	t.Helper()
+	dir := t.TempDir() + "/"
+	line := "1-2 r--p 0 08:02 1 /" + strings.Repeat("x", 10<<10) + " (deleted)\n"
+	err := errors.Join(os.Mkdir(dir+"fd", 0o700), os.WriteFile(dir+"maps", bytes.Repeat([]byte(line), mappings), 0o600))
+	for i := range descriptors {
+		err = errors.Join(err, os.Symlink("/a (deleted)", dir+"fd/"+strconv.Itoa(i)))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestSearchEndsEarly(t *testing.T) {
+	const entries = 100
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, dir := range map[string]string{"descriptors": fakeProcess(t, entries, 0), "mappings": fakeProcess(t, 0, entries)} {
+		count := func(b *budget) int { return len(slices.Collect(deletedLinks(dir, b))) }
+		if n := count(&budget{searchBudget, t.Context().Err}); n != entries {
+			t.Errorf("%s: found %d within the budget, want %d", name, n, entries)
+		}
+		small := &budget{20 << 10, t.Context().Err}
+		if first, second := count(small), count(small); first == 0 || first == entries || second != 0 {
+			t.Errorf("%s: a small budget found %d in one process and %d in the next", name, first, second)
+		}
+		if n := count(&budget{searchBudget, canceled.Err}); n != 0 {
+			t.Errorf("%s: found %d after the cancellation", name, n)
+		}
+	}
+}
+
+func TestMountTableCountsTowardBudget(t *testing.T) {
+	if _, err := mountsOf(procDir(os.Getpid()), &budget{1, t.Context().Err}); err == nil {
+		t.Error("read the whole table with a budget of one byte")
+	}
 }

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
 
 // A Listener is a socket of the host that accepts traffic from any peer.
@@ -120,20 +122,16 @@ func kernelAddr(text string) (netip.Addr, bool) {
 // Process describes the process that has the socket open. It scans all of /proc.
 func (l Listener) Process() string {
 	link := "socket:[" + l.inode + "]"
-	open, err := filepath.Glob("/proc/[0-9]*/fd/*")
-	if err != nil {
-		return "a process"
-	}
-	for _, path := range open {
-		if target, err := os.Readlink(path); err != nil || target != link {
-			continue
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, dir := range processes {
+		for d := range procread.Descriptors(dir) { // The process may have exited.
+			if d.Target != link {
+				continue
+			}
+			if name, err := os.ReadFile(filepath.Join(dir, "comm")); err == nil {
+				return fmt.Sprintf("%s (process %s)", strings.TrimSpace(string(name)), filepath.Base(dir))
+			}
 		}
-		dir := filepath.Dir(filepath.Dir(path))
-		name, err := os.ReadFile(filepath.Join(dir, "comm"))
-		if err != nil {
-			break
-		}
-		return fmt.Sprintf("%s (process %s)", strings.TrimSpace(string(name)), filepath.Base(dir))
 	}
 	return "a process"
 }

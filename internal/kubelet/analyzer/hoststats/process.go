@@ -16,6 +16,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
+	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
 
 // ticksPerSecond is USER_HZ, the number of clock ticks per second in /proc. It is part of the kernel's ABI
@@ -115,14 +116,13 @@ func parseStat(text string) (processStat, error) {
 // Files returns a process's open file and socket counts and its open file limit.
 func (h *Host) Files(process int) (cadvisormetrics.Files, error) {
 	dir := filepath.Join("/", h.root, "proc", strconv.Itoa(process))
-	entries, err := os.ReadDir(filepath.Join(dir, "fd"))
-	if err != nil {
-		return cadvisormetrics.Files{}, err
-	}
-	files := cadvisormetrics.Files{Open: uint64(len(entries))}
-	for _, e := range entries {
-		target, err := os.Readlink(filepath.Join(dir, "fd", e.Name()))
-		if err == nil && strings.HasPrefix(target, "socket:") {
+	var files cadvisormetrics.Files
+	for d, err := range procread.Descriptors(dir) {
+		if err != nil {
+			return cadvisormetrics.Files{}, err
+		}
+		files.Open++
+		if strings.HasPrefix(d.Target, "socket:") {
 			files.Sockets++
 		}
 	}

@@ -178,23 +178,20 @@ func (s *scanner) deletedFiles(ctx context.Context, pod *v1.Pod, running []*cont
 	s.deleted = map[diskusage.FileID]time.Time{}
 	for _, c := range running {
 		pids, _ := s.cfg.Processes(pod, c.id) // the container may have exited
-		for _, pid := range pids {
-			files, _ := diskusage.DeletedFiles(ctx, pid) // the process may have exited
-			for _, f := range files {
-				found, inEphemeralStorage := place(pod, running, f.Mount)
-				_, counted := s.deleted[f.ID]
-				if counted || !inEphemeralStorage {
-					continue
-				}
-				since, seen := before[f.ID]
-				if !seen {
-					since = time.Now()
-				}
-				s.deleted[f.ID] = since
-				found.Since = since
-				found.Bytes = f.Bytes
-				all = append(all, found)
+		for _, f := range diskusage.DeletedFiles(ctx, pids...) {
+			found, inEphemeralStorage := place(pod, running, f.Mount)
+			_, counted := s.deleted[f.ID]
+			if counted || !inEphemeralStorage {
+				continue
 			}
+			since, seen := before[f.ID]
+			if !seen {
+				since = time.Now()
+			}
+			s.deleted[f.ID] = since
+			found.Since = since
+			found.Bytes = f.Bytes
+			all = append(all, found)
 		}
 	}
 	return all

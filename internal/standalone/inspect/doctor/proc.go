@@ -11,6 +11,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
 
 // readText returns the content of a file, or "" if it cannot be read.
@@ -139,7 +141,7 @@ var competitors = []string{"dockerd", "containerd", "kubelet", "k3s", "k0s", "mi
 func neighbours(root string) []string {
 	var list []string
 	for _, pid := range processes() {
-		cmdline := readText(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
+		cmdline, _ := procread.Cmdline("/proc/" + strconv.Itoa(pid)) // The process may have exited.
 		belongsToNode := strings.Contains(cmdline, root+"/")
 		if !belongsToNode && slices.Contains(competitors, command(pid)) {
 			list = append(list, describe(pid))
@@ -159,10 +161,8 @@ func portOwners() map[int]int {
 		owners[port] = 0
 	}
 	for _, pid := range processes() {
-		links, _ := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "fd", "*")) // empty if the process has exited
-		for _, link := range links {
-			target, _ := os.Readlink(link)
-			inode, ok := strings.CutPrefix(target, "socket:[")
+		for d := range procread.Descriptors("/proc/" + strconv.Itoa(pid)) { // The process may have exited.
+			inode, ok := strings.CutPrefix(d.Target, "socket:[")
 			if port, listens := sockets[strings.TrimSuffix(inode, "]")]; ok && listens {
 				owners[port] = pid
 			}
