@@ -2,7 +2,7 @@ package datacheck
 
 import (
 	"context"
-	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -96,20 +96,37 @@ func anyFile(ctx context.Context, source, target string, matches func(original, 
 }
 
 // anyEntry reports whether a tree has a readable entry that matches, outside the directories to skip.
-func anyEntry(ctx context.Context, root string, skip []string, matches func(name string, stat *unix.Stat_t) bool) (found bool, _ error) {
-	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		var stat unix.Stat_t
-		switch {
-		case err == nil && entry.IsDir() && slices.Contains(skip, name):
-			return fs.SkipDir
-		case unix.Lstat(name, &stat) == nil && matches(name, &stat):
-			found = true
-			return fs.SkipAll
-		default:
-			return ctx.Err()
+// It reads directories in batches, because a pod chooses their size.
+func anyEntry(ctx context.Context, root string, skip []string, matches func(name string, stat *unix.Stat_t) bool) (bool, error) {
+	var stat unix.Stat_t
+	exists := unix.Lstat(root, &stat) == nil
+	isDir := stat.Mode&unix.S_IFMT == unix.S_IFDIR
+	switch {
+	case !exists || isDir && slices.Contains(skip, root):
+		return false, ctx.Err()
+	case matches(root, &stat):
+		return true, nil
+	case !isDir:
+		return false, ctx.Err()
+	}
+
+	dir, err := os.OpenFile(root, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return false, ctx.Err()
+	}
+	defer dir.Close()
+	const namesPerRead = 64
+	for {
+		names, _ := dir.Readdirnames(namesPerRead) // Unreadable entries do not match.
+		if len(names) == 0 {
+			return false, ctx.Err()
 		}
-	})
-	return found, err
+		for _, name := range names {
+			if found, err := anyEntry(ctx, filepath.Join(root, name), skip, matches); found || err != nil {
+				return found, err
+			}
+		}
+	}
 }
 
 // writtenAt returns when a file was last written, at a precision that copies keep. A program can set any
