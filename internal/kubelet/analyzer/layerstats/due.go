@@ -15,6 +15,9 @@ const (
 	minRefreshRest = time.Second
 	// roundPeriod is the time between two eviction rounds.
 	roundPeriod = 10 * time.Second
+	// tooSlowForEviction is the duration of a walk whose result may be stale before the next eviction round.
+	// Eviction ignores a measurement that began more than a minute ago.
+	tooSlowForEviction = time.Minute - roundPeriod
 	// significantChange is the change of the filesystem's usage, in bytes, that shortens the rest.
 	significantChange = 256 << 20
 )

@@ -152,11 +152,13 @@ func (m *Meter) Layer(container string) (statsapi.FsStats, bool) {
 	return statsapi.FsStats{Time: metav1.NewTime(l.began), UsedBytes: new(l.bytes), InodesUsed: new(l.inodes)}, true
 }
 
-// MeasuringSince returns when the running measurement of a container's layer began, or the zero time.
+// MeasuringSince returns when the running measurement of a container's layer began, or the zero time. It also
+// returns the zero time if the last measurement failed or was too slow for eviction. A container can cause that
+// every time, so eviction must not wait for the next result.
 func (m *Meter) MeasuringSince(container string) time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if l := m.layers[container]; l != nil && l.walk != nil {
+	if l := m.layers[container]; l != nil && l.walk != nil && !l.failing && l.ended.Sub(l.began) < tooSlowForEviction {
 		return l.walk.began
 	}
 	return time.Time{}

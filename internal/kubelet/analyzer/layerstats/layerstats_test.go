@@ -209,3 +209,27 @@ func TestLostListEndsTheUpdate(t *testing.T) {
 		}
 	})
 }
+
+func TestUnmeasurableLayerIsNotPending(t *testing.T) {
+	for name, tc := range map[string]struct {
+		delay   time.Duration
+		err     error
+		pending bool
+	}{
+		"the last walk succeeded":    {7 * time.Second, nil, true},
+		"the last walk failed":       {7 * time.Second, errors.New("file name too long"), false},
+		"the last walk was too slow": {61 * time.Second, nil, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := start(t, &snapshotter{delay: tc.delay, err: tc.err})
+				m.Refresh(t.Context(), []string{"app"}, time.Hour)
+				time.Sleep(roundPeriod)
+				m.Refresh(t.Context(), []string{"app"}, time.Second)
+				if got := !m.MeasuringSince("app").IsZero(); got != tc.pending {
+					t.Errorf("pending = %v, want %v", got, tc.pending)
+				}
+			})
+		})
+	}
+}

@@ -23,7 +23,8 @@ type layers interface {
 	Refresh(ctx context.Context, containers []string, timeout time.Duration)
 	// Layer returns the last measurement. It does not block.
 	Layer(container string) (stats.FsStats, bool)
-	// MeasuringSince returns when a running measurement began, or the zero time. It does not block.
+	// MeasuringSince returns when a running measurement began, or the zero time if none is running or
+	// the last measurement failed or was too slow to use. It does not block.
 	MeasuringSince(container string) time.Time
 }
 
