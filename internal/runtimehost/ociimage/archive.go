@@ -145,6 +145,7 @@ func wrapTruncated(err error) error {
 const (
 	maxJSON    = 4 << 20   // bytes per document; a manifest has a few thousand
 	maxAllJSON = 64 << 20  // bytes of all retained documents
+	maxDecoded = 64 << 20  // bytes of all documents, counted each time that one is decoded
 	maxEntries = 1_000_000 // per archive
 	maxNames   = 128 << 20 // bytes of all names and link targets
 )
@@ -154,10 +155,12 @@ type contents struct {
 	sizes map[string]int64
 	json  map[string][]byte
 	links map[string]string // the targets of symlinks and hard links
+
+	decodeBudget int // what is left of maxDecoded
 }
 
 func readContents(r io.Reader) (*contents, error) {
-	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}}
+	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}, decodeBudget: maxDecoded}
 	jsonBudget := maxAllJSON
 	nameBudget := maxNames
 	tr := tar.NewReader(r)
@@ -242,6 +245,9 @@ func (c *contents) decode(name string, into any) error {
 		return fmt.Errorf("%w: %s is missing", ErrIncomplete, name)
 	case !ok:
 		return fmt.Errorf("%s is not JSON", name)
+	}
+	if c.decodeBudget -= len(data); c.decodeBudget < 0 {
+		return errors.New("its indexes, manifests and configurations are too large, or are referenced too often")
 	}
 	if err := json.NewDecoder(bytes.NewReader(data)).Decode(into); err != nil {
 		return fmt.Errorf("parse %s: %w", name, err)

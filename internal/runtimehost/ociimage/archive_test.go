@@ -263,3 +263,13 @@ func TestNamesAreBounded(t *testing.T) {
 		t.Errorf("got %v, want an error about long names", err)
 	}
 }
+
+func TestDecodingIsBounded(t *testing.T) {
+	const size = 1 << 20
+	artifact := "{}" + strings.Repeat(" ", size)
+	index := indexOf(slices.Repeat([]string{entryOf(artifact, "manifest", "")}, maxDecoded/size+1)...)
+	data := pack(t, "oci-layout", ociLayout, "index.json", index, blobOf(artifact), artifact)
+	if _, err := ReadArchive(bytes.NewReader(data), "amd64"); err == nil || !strings.Contains(err.Error(), "referenced too often") {
+		t.Errorf("got %v, want a rejection of the repeated manifest", err)
+	}
+}
