@@ -411,3 +411,38 @@ func TestFollowWithoutWatch(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestFollowerPollsWithoutWatcher(t *testing.T) {
+	for range maxWatchers {
+		watcherSlots <- struct{}{}
+	}
+	t.Cleanup(func() {
+		for range maxWatchers {
+			<-watcherSlots
+		}
+	})
+	if watcher, release := newWatcher(); watcher != nil {
+		release()
+		t.Fatalf("got more than %d watchers", maxWatchers)
+	}
+
+	path := filepath.Join(t.TempDir(), "0.log")
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		err := Read(t.Context(), Options{
+			Open: func() (*os.File, error) { return os.Open(path) }, Stdout: &out,
+			Running: func() bool { return out.Len() == 0 },
+			Flush: func() {
+				if err := os.WriteFile(path, []byte("2016-10-06T00:17:09Z stdout F late\n"), 0o600); err != nil {
+					t.Error(err)
+				}
+			},
+		})
+		if err != nil || out.String() != "late\n" {
+			t.Errorf("got %q, %v", out.String(), err)
+		}
+	})
+}

@@ -26,6 +26,31 @@ const checkPeriod = time.Second
 // the new file before it has finished writing to the old one.
 const settleTime = 500 * time.Millisecond
 
+// maxWatchers is how many followers use inotify; the others poll. All processes of root share
+// fs.inotify.max_user_instances, which is often 128, and the runtime needs instances for containers.
+const maxWatchers = 16
+
+// watcherSlots has an element for each watcher of this process.
+var watcherSlots = make(chan struct{}, maxWatchers)
+
+// newWatcher returns a watcher and the function that closes it, or nil if none is available.
+func newWatcher() (_ *fsnotify.Watcher, release func()) {
+	select {
+	case watcherSlots <- struct{}{}:
+	default:
+		return nil, nil
+	}
+	watcher, err := fsnotify.NewWatcher()
+	if err != nil {
+		<-watcherSlots
+		return nil, nil
+	}
+	return watcher, func() {
+		_ = watcher.Close() // nothing was written
+		<-watcherSlots
+	}
+}
+
 // Options selects the part of a log to read and its destination.
 type Options struct {
 	// Open opens the log file; following calls it again after a rotation.
@@ -123,12 +148,11 @@ func (r *reader) run(ctx context.Context) error {
 		return r.emit(r.unfinished) // a last line that the runtime was still writing
 	}
 
-	// inotify instances are scarce (fs.inotify.max_user_instances is often 128). Without a watch,
-	// the periodic check picks up new entries.
+	// Without a watch, the periodic check picks up new entries.
 	var changed chan fsnotify.Event
 	var failed chan error
-	if watcher, err := fsnotify.NewWatcher(); err == nil {
-		defer func() { _ = watcher.Close() }()
+	if watcher, release := newWatcher(); watcher != nil {
+		defer release()
 		if err := watcher.Add(filepath.Dir(r.file.Name())); err == nil {
 			changed = watcher.Events
 			failed = watcher.Errors

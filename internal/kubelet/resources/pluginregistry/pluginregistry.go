@@ -63,9 +63,14 @@ type Config struct {
 	// FirstRetry and MaxRetry bound the backoff between attempts. Default 500ms and 2m, as
 	// upstream.
 	FirstRetry, MaxRetry time.Duration
+
+	newWatcher func() (*fsnotify.Watcher, error) // replaced in tests
 }
 
 func (c Config) withDefaults() Config {
+	if c.newWatcher == nil {
+		c.newWatcher = fsnotify.NewWatcher
+	}
 	c.CallTimeout = cmp.Or(c.CallTimeout, 10*time.Second)
 	c.Period = cmp.Or(c.Period, 10*time.Second)
 	c.FirstRetry = cmp.Or(c.FirstRetry, 500*time.Millisecond)
@@ -117,11 +122,15 @@ func (r *Registry) Run(ctx context.Context) error {
 	if err := os.MkdirAll(r.cfg.Dir, 0o750); err != nil {
 		return fmt.Errorf("create the plugin socket directory: %w", err)
 	}
-	watcher, err := fsnotify.NewWatcher()
+	var events <-chan fsnotify.Event
+	var eventErrors <-chan error
+	watcher, err := r.cfg.newWatcher()
 	if err != nil {
-		return fmt.Errorf("watch %s: %w", r.cfg.Dir, err)
+		r.cfg.Log.Warn("cannot watch the plugin socket directory; polling it", "dir", r.cfg.Dir, "err", err)
+	} else {
+		defer func() { _ = watcher.Close() }() // nothing was written
+		events, eventErrors = watcher.Events, watcher.Errors
 	}
-	defer func() { _ = watcher.Close() }() // nothing was written
 	var work sync.WaitGroup
 	defer work.Wait()
 	timer := time.NewTimer(0)
@@ -130,8 +139,8 @@ func (r *Registry) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-watcher.Events:
-		case err := <-watcher.Errors: // harmless, since a full scan follows
+		case <-events:
+		case err := <-eventErrors: // harmless, since a full scan follows
 			r.cfg.Log.Debug("lost file events in the plugin socket directory", "dir", r.cfg.Dir, "err", err)
 		case <-r.wake:
 		case <-timer.C:
@@ -142,13 +151,16 @@ func (r *Registry) Run(ctx context.Context) error {
 	return nil
 }
 
-// list scans the directory and records the sockets found.
+// list scans the directory and records the sockets found. watcher may be nil.
 func (r *Registry) list(watcher *fsnotify.Watcher) {
 	found, dirs, err := scan(r.cfg.Dir)
 	if err != nil {
 		r.cfg.Log.Warn("cannot list the plugin socket directory; retrying", "dir", r.cfg.Dir, "err", err)
 	}
 	for _, dir := range dirs {
+		if watcher == nil {
+			break
+		}
 		if err := watcher.Add(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
 			r.cfg.Log.Debug("cannot watch directory; polling it", "dir", dir, "err", err)
 		}

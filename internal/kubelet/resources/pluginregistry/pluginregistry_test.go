@@ -266,3 +266,14 @@ func TestStopWhileHanging(t *testing.T) {
 		t.Error(problems)
 	}
 }
+
+func TestPollsWithoutInotify(t *testing.T) {
+	w := start(t, func(c *pluginregistry.Config) {
+		pluginregistry.WithoutInotify(c)
+		c.Period = 10 * time.Millisecond
+	})
+	stop := newDriver(t, "a").Announce(t, w.dir)
+	w.handler.want(t, "register a csi.sock 1.0.0")
+	stop()
+	w.handler.want(t, "deregister a")
+}
