@@ -43,13 +43,16 @@ func (r *rejection) Error() string {
 // errDeleted is returned when a request is deleted before the signer responds.
 var errDeleted = errors.New("the PodCertificateRequest was deleted before the signer responded")
 
-// issue generates a key, requests a certificate for it and waits for the signer.
-func (m *Manager) issue(ctx context.Context, p *projection) (issued, error) {
-	key, err := generateKey(p.source.KeyType)
-	if err != nil {
-		return issued{}, err
+// issue requests a certificate for key and waits for the signer. If key is empty, issue generates it first.
+func (m *Manager) issue(ctx context.Context, p *projection, key *privateKey) (issued, error) {
+	if key.pem == nil {
+		generated, err := m.newKey(ctx, p)
+		if err != nil {
+			return issued{}, err
+		}
+		*key = generated
 	}
-	pending, err := m.createRequest(ctx, p, key)
+	pending, err := m.createRequest(ctx, p, *key)
 	if err != nil {
 		return issued{}, err
 	}

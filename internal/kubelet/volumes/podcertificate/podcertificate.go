@@ -6,7 +6,7 @@
 // request is final for the life of the pod.
 //
 // Goroutines: Run starts one per projection, which owns its key and stops on Release or with Run's
-// context. All methods are safe for concurrent use.
+// context. Only one of them generates a key at a time. All methods are safe for concurrent use.
 package podcertificate
 
 import (
@@ -39,6 +39,8 @@ const (
 	// renewalCheckInterval is how often to check whether a certificate is due, since the wall clock
 	// may jump.
 	renewalCheckInterval = time.Minute
+	// maxPerPod limits a pod's certificates, each of which costs a goroutine, a request and a watch.
+	maxPerPod = 100
 )
 
 // Config configures a Manager.
@@ -56,15 +58,24 @@ type Config struct {
 
 // A Manager obtains and renews pod certificates.
 type Manager struct {
-	cfg  Config
-	wake notify.Signal // pending is not empty
+	cfg         Config
+	wake        notify.Signal // pending is not empty
+	generateKey func(keyType string) (privateKey, error)
+	generating  semaphore // held while a key is generated
 
 	mu struct {
 		sync.Mutex
 		projections map[key]*projection
+		pods        map[types.UID]*podState
 		pending     []*projection // projections that Run has not started yet
 		subscribers []func(types.UID)
 	}
+}
+
+// A podState is what the projections of one pod share.
+type podState struct {
+	projections int       // guarded by Manager.mu
+	turn        semaphore // held by the one projection that holds or waits for Manager.generating
 }
 
 // A key identifies one source of one projected volume.
@@ -85,7 +96,8 @@ type key struct {
 // The previous certificate is served during a renewal. Manager.mu guards the fields below source.
 type projection struct {
 	key
-	owner  *v1.Pod // the pod that has the volume
+	owner  *v1.Pod   // the pod that has the volume
+	turn   semaphore // see podState
 	source *v1.PodCertificateProjection
 
 	released bool               // Release has been called for the pod
@@ -98,8 +110,9 @@ type projection struct {
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	cfg.MaxRetry = cmp.Or(cfg.MaxRetry, time.Minute)
-	m := &Manager{cfg: cfg, wake: notify.NewSignal()}
+	m := &Manager{cfg: cfg, wake: notify.NewSignal(), generateKey: generateKey, generating: newSemaphore()}
 	m.mu.projections = map[key]*projection{}
+	m.mu.pods = map[types.UID]*podState{}
 	return m
 }
 
@@ -155,7 +168,16 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 	k := key{pod.UID, volume, index}
 	p := m.mu.projections[k]
 	if p == nil {
-		p = &projection{key: k, owner: pod, source: source}
+		state := m.mu.pods[pod.UID]
+		if state == nil {
+			state = &podState{turn: newSemaphore()}
+			m.mu.pods[pod.UID] = state
+		}
+		if state.projections >= maxPerPod {
+			return nil, fmt.Errorf("the pod exceeds the limit of %d podCertificate sources", maxPerPod)
+		}
+		state.projections++
+		p = &projection{key: k, owner: pod, turn: state.turn, source: source}
 		m.mu.projections[k] = p
 		m.mu.pending = append(m.mu.pending, p)
 		m.wake.Notify()
@@ -184,6 +206,7 @@ func sourceOf(pod *v1.Pod, volume string, index int) (*v1.PodCertificateProjecti
 func (m *Manager) Release(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	delete(m.mu.pods, uid)
 	for k, p := range m.mu.projections {
 		if k.pod != uid {
 			continue
@@ -201,8 +224,9 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 	log := m.cfg.Log.With("pod", p.owner.Namespace+"/"+p.owner.Name, "volume", p.volume)
 	stopWarning := func() {}
 	defer func() { stopWarning() }()
+	var next privateKey // kept across failed attempts, because an RSA key costs seconds of CPU time
 	for failures := 0; ctx.Err() == nil; {
-		got, err := m.issue(ctx, p)
+		got, err := m.issue(ctx, p, &next)
 		var denial *rejection
 		switch {
 		case ctx.Err() != nil:
@@ -224,6 +248,7 @@ func (m *Manager) maintain(ctx context.Context, p *projection) {
 			continue
 		}
 		failures = 0
+		next = privateKey{}
 		stopWarning()
 		stopWarning = m.scheduleWarnings(p, got)
 		m.set(p, func() {

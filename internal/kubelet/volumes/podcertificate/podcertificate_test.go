@@ -245,8 +245,7 @@ func TestRejection(t *testing.T) {
 	}
 }
 
-// Every failure but a rejection is retried with a new key, while the previous certificate is
-// served.
+// Every failure but a rejection is retried, while the previous certificate is served.
 func TestRetry(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		pod := podOf("1")
