@@ -2,6 +2,7 @@ package criconfig
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -29,7 +30,7 @@ type ContainerInput struct {
 }
 
 // Container returns a container's CRI configuration. It fails if the pod's security context cannot
-// be satisfied.
+// be satisfied, or if the command line or the mounts are too large.
 func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 	pod := in.Pod
 	c := in.Container
@@ -53,15 +54,28 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		sc.NamespaceOptions.TargetId = in.TargetID
 	}
 
+	if err := checkImageMounts(in.Mounts); err != nil {
+		return nil, err
+	}
+
 	vars := map[string]string{}
 	for _, v := range in.Env {
 		vars[v.Name] = v.Value
 	}
+	command, err := ExpandCommand("command", c.Command, vars)
+	if err != nil {
+		return nil, err
+	}
+	args, err := ExpandCommand("args", c.Args, vars)
+	if err != nil {
+		return nil, err
+	}
+
 	out := &runtimeapi.ContainerConfig{
 		Metadata:    &runtimeapi.ContainerMetadata{Name: c.Name, Attempt: uint32(in.Attempt)},
 		Image:       &runtimeapi.ImageSpec{Image: in.ImageRef, UserSpecifiedImage: c.Image},
-		Command:     expandAll(c.Command, vars),
-		Args:        expandAll(c.Args, vars),
+		Command:     command,
+		Args:        args,
 		WorkingDir:  c.WorkingDir,
 		Labels:      containerLabels(pod, c),
 		Annotations: in.Allocation.annotations(containerAnnotations(pod, c, in.Attempt)),
@@ -84,16 +98,23 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 	return out, nil
 }
 
-func expandAll(list []string, vars map[string]string) []string {
-	lookup := func(name string) (string, bool) {
-		value, ok := vars[name]
-		return value, ok
+// maxRequestBytes is the size of the largest request that containerd accepts.
+const maxRequestBytes = 16 << 20
+
+// checkImageMounts fails if the runtime would reject the request because of the mounts of image volumes. Each of them
+// repeats the pod's annotations, and gRPC encodes the whole request before it checks the size.
+func checkImageMounts(mounts []*runtimeapi.Mount) error {
+	size := 0
+	for _, m := range mounts {
+		size += len(m.GetImage().GetUserSpecifiedImage())
+		for key, value := range m.GetImage().GetAnnotations() {
+			size += len(key) + len(value)
+		}
+		if size > maxRequestBytes {
+			return fmt.Errorf("volumeMounts: the mounts of image volumes, each with the pod's annotations, exceed the limit of %d MiB", maxRequestBytes>>20)
+		}
 	}
-	var out []string
-	for _, s := range list {
-		out = append(out, Expand(s, lookup))
-	}
-	return out
+	return nil
 }
 
 func containerLabels(pod *v1.Pod, c *v1.Container) map[string]string {

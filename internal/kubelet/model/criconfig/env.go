@@ -33,12 +33,16 @@ type EnvSources struct {
 
 // Env returns a container's environment: envFrom in order, then env in order, then the service
 // variables. A later variable replaces an earlier one of the same name, except that a service
-// variable never does. Unlike upstream's, the order is deterministic.
+// variable never does. Unlike upstream's, the order is deterministic. Env fails as soon as the
+// environment is too large for any process.
 func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) {
-	e := env{value: map[string]string{}}
+	e := env{value: map[string]string{}, left: maxExecBytes}
 	for i := range c.EnvFrom {
 		if err := e.addFrom(&c.EnvFrom[i], src); err != nil {
 			return nil, err
+		}
+		if e.tooLarge() {
+			return nil, envTooLarge(fmt.Sprintf("envFrom[%d]", i))
 		}
 	}
 
@@ -54,15 +58,22 @@ func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) 
 	for i := range c.Env {
 		v := &c.Env[i]
 		if v.Value != "" || v.ValueFrom == nil {
-			e.set(v.Name, Expand(v.Value, lookup))
-			continue
-		}
-		value, ok, err := n.valueFrom(pod, c, v.ValueFrom, src)
-		if err != nil {
-			return nil, err
-		}
-		if ok {
+			value, fits := expand(v.Value, lookup, e.left)
+			if !fits {
+				return nil, envTooLarge(fmt.Sprintf("env[%d]", i))
+			}
 			e.set(v.Name, value)
+		} else {
+			value, ok, err := n.valueFrom(pod, c, v.ValueFrom, src)
+			if err != nil {
+				return nil, err
+			}
+			if ok {
+				e.set(v.Name, value)
+			}
+		}
+		if e.tooLarge() {
+			return nil, envTooLarge(fmt.Sprintf("env[%d]", i))
 		}
 	}
 
@@ -71,16 +82,31 @@ func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) 
 			e.set(name, services[name])
 		}
 	}
+	if e.tooLarge() {
+		return nil, envTooLarge("enableServiceLinks")
+	}
 	return e.list(), nil
+}
+
+func envTooLarge(field string) error {
+	return fmt.Errorf("%s: the environment exceeds the limit of %d MiB", field, maxExecBytes>>20)
 }
 
 // env is an environment under construction.
 type env struct {
 	order []string
 	value map[string]string
+	left  int // bytes; a replaced variable still counts, so that the limit also bounds the work
 }
 
+func (e *env) tooLarge() bool { return e.left < 0 }
+
+// set sets a variable, unless the environment becomes too large.
 func (e *env) set(name, value string) {
+	e.left -= len(name) + len("=") + len(value) + execOverhead
+	if e.tooLarge() {
+		return
+	}
 	if _, ok := e.value[name]; !ok {
 		e.order = append(e.order, name)
 	}
@@ -103,6 +129,9 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 			return ignoreIfOptional(err, from.ConfigMapRef.Optional)
 		}
 		for _, k := range slices.Sorted(maps.Keys(cm.Data)) {
+			if e.tooLarge() {
+				break
+			}
 			e.set(from.Prefix+k, cm.Data[k])
 		}
 	case from.SecretRef != nil:
@@ -111,6 +140,9 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 			return ignoreIfOptional(err, from.SecretRef.Optional)
 		}
 		for _, k := range slices.Sorted(maps.Keys(secret.Data)) {
+			if e.tooLarge() {
+				break
+			}
 			e.set(from.Prefix+k, string(secret.Data[k]))
 		}
 	}

@@ -26,13 +26,14 @@ func TestExpand(t *testing.T) {
 		"unknown":           {"$(NO)$(A)", "$(NO)1"},
 		"empty":             {"[$(EMPTY)]", "[]"},
 		"not closed":        {"a$(A", "a$(A"},
+		"closed earlier":    {"$(A)$($$", "1$($"},
 		"other character":   {"$A $", "$A $"},
 		"at the end":        {"a$", "a$"},
 		"nested":            {"$($(A))", "$($(A))"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			if got := Expand(test.in, lookup); got != test.want {
+			if got, _ := expand(test.in, lookup, maxExecBytes); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})
@@ -45,7 +46,7 @@ func FuzzExpand(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		none := func(string) (string, bool) { return "", false }
-		got := Expand(s, none)
+		got, _ := expand(s, none, len(s))
 		// Without variables only the escapes change, and only by getting shorter.
 		if strings.ReplaceAll(got, "$", "") != strings.ReplaceAll(s, "$", "") || len(got) > len(s) {
 			t.Errorf("%q became %q", s, got)

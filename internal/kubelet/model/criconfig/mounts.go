@@ -20,7 +20,10 @@ func (n *Node) SubPath(m *v1.VolumeMount, env []Var) (string, []Warning, error) 
 	if m.SubPathExpr == "" {
 		return m.SubPath, nil, checkSubPath(m.SubPath)
 	}
-	sub, undefined, empty := expandSubPath(m, env)
+	sub, undefined, empty, err := expandSubPath(m, env)
+	if err != nil {
+		return "", nil, err
+	}
 	missing := undefined
 	if !n.LenientSubPathExpr {
 		missing = slices.Concat(undefined, empty)
@@ -38,20 +41,28 @@ func (n *Node) SubPath(m *v1.VolumeMount, env []Var) (string, []Warning, error) 
 }
 
 // expandSubPath expands a mount's subPathExpr. It also returns the names of the variables that contribute nothing.
-func expandSubPath(m *v1.VolumeMount, env []Var) (sub string, undefined, empty []string) {
-	sub = Expand(m.SubPathExpr, func(name string) (string, bool) {
-		i := slices.IndexFunc(env, func(v Var) bool { return v.Name == name })
+func expandSubPath(m *v1.VolumeMount, env []Var) (sub string, undefined, empty []string, err error) {
+	if m.SubPathExpr == "" {
+		return "", nil, nil, nil
+	}
+	values := make(map[string]string, len(env))
+	for _, v := range slices.Backward(env) {
+		values[v.Name] = v.Value
+	}
+	sub, fits := expand(m.SubPathExpr, func(name string) (string, bool) {
+		value, defined := values[name]
 		switch {
-		case i < 0:
+		case !defined:
 			undefined = append(undefined, name)
-		case env[i].Value == "":
+		case value == "":
 			empty = append(empty, name)
-		default:
-			return env[i].Value, true
 		}
-		return "", true
-	})
-	return sub, undefined, empty
+		return value, true
+	}, maxSubPathBytes)
+	if !fits {
+		return "", nil, nil, fmt.Errorf("subPathExpr of volume %s: the expanded path exceeds the limit of %d bytes", m.Name, maxSubPathBytes)
+	}
+	return sub, undefined, empty, nil
 }
 
 // EmptyVariableRemedy is the remedy for an [EmptyVariable] on a node with [Node.LenientSubPathExpr].
@@ -59,8 +70,8 @@ const EmptyVariableRemedy = `give the variable a value, and set "strictSubPathEx
 
 // EmptyVariable describes the first variable in a mount's subPathExpr that is defined but empty, or returns "".
 func EmptyVariable(m *v1.VolumeMount, env []Var) string {
-	_, _, empty := expandSubPath(m, env)
-	if len(empty) == 0 {
+	_, _, empty, err := expandSubPath(m, env)
+	if err != nil || len(empty) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("variable %s is empty in the subPathExpr of volume %s at %s", empty[0], m.Name, m.MountPath)

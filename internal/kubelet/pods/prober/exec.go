@@ -17,10 +17,15 @@ import (
 // container's environment. As upstream, $(NAME) expands to the variable's literal value in the spec,
 // which is empty for a variable with valueFrom.
 func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
-	expanded := slices.Clone(command)
-	for i := range expanded {
-		expanded[i] = criconfig.Expand(expanded[i], func(name string) (string, bool) { return literalEnv(c, name) })
+	vars := make(map[string]string, len(c.Env))
+	for _, v := range c.Env {
+		vars[v.Name] = v.Value
 	}
+	expanded, err := criconfig.ExpandCommand("exec.command", command, vars)
+	if err != nil {
+		return false, "", err
+	}
+
 	stdout, stderr, code, err := h.exec.ExecSync(ctx, id, expanded, timeout)
 	switch {
 	case ctx.Err() != nil:
@@ -35,14 +40,4 @@ func (h *Handler) probeExec(ctx context.Context, command []string, c *v1.Contain
 	}
 	output := slices.Concat(stdout, stderr)
 	return false, string(output[:min(len(output), maxOutput)]), nil
-}
-
-// literalEnv returns the value of the last variable with that name.
-func literalEnv(c *v1.Container, name string) (string, bool) {
-	for _, v := range slices.Backward(c.Env) {
-		if v.Name == name {
-			return v.Value, true
-		}
-	}
-	return "", false
 }

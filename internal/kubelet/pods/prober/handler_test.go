@@ -95,6 +95,7 @@ func check(t *testing.T, probe v1.Probe, c *v1.Container, ip string, want want) 
 
 func TestExec(t *testing.T) {
 	c := &v1.Container{Env: []v1.EnvVar{{Name: "A", Value: "0"}, {Name: "A", Value: "1"}, {Name: "B", ValueFrom: &v1.EnvVarSource{}}}}
+	c.Env = append(c.Env, v1.EnvVar{Name: "BIG", Value: strings.Repeat("x", 1<<20)})
 	tests := []struct {
 		name string
 		cmd  []string
@@ -105,6 +106,7 @@ func TestExec(t *testing.T) {
 		{"variables", []string{"a=$(A)", "b=$(B)", "c=$(C)", "$$(A)"}, want{output: "a=1|b=|c=$(C)|$(A)@c1"}},
 		{"takes too long", []string{"sleep"}, want{output: `command timed out: "sleep" did not finish within 3s`}},
 		{"cannot run", []string{"broken"}, want{err: "container not found"}},
+		{"too large", []string{"ok", strings.Repeat("$(BIG)", 9)}, want{err: "exec.command: the expanded command line exceeds the limit of 8 MiB"}},
 		{"long output", []string{strings.Repeat("x", 2*maxOutput)}, want{output: strings.Repeat("x", maxOutput)}},
 	}
 	for _, tt := range tests {
