@@ -65,11 +65,16 @@ func (a Access) LookUp(ctx context.Context, hostsDir string, q Query) (Target, e
 	}
 
 	var failures []string
+	endpoints := a.resolvers(registry)
 	for _, credentials := range attempts {
-		for _, e := range a.resolvers(registry) {
+		for _, e := range endpoints {
 			target, err := a.lookUpAt(ctx, e, credentials, tagged, q.IsPresent)
 			if err == nil {
 				return target, nil
+			}
+			isPlain := func(other Endpoint) bool { return other.URL == "http://"+e.host() }
+			if errors.Is(err, http.ErrSchemeMismatch) && slices.ContainsFunc(endpoints, isPlain) {
+				continue // The attempt without TLS has the cause.
 			}
 			if failure := e.host() + ": " + err.Error(); !slices.Contains(failures, failure) {
 				failures = append(failures, failure)

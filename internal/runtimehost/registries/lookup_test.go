@@ -84,6 +84,16 @@ func TestLookUp(t *testing.T) {
 		})
 	}
 
+	t.Run("a wrong password on loopback", func(t *testing.T) {
+		_, err := Access{}.LookUp(t.Context(), t.TempDir(), Query{
+			Image:       server.Listener.Addr().String() + "/app:1",
+			Credentials: []*runtimeapi.AuthConfig{{Username: "expired", Password: "p"}},
+		})
+		if got := fmt.Sprint(err); !strings.Contains(got, "401") || strings.Contains(got, "HTTPS client") {
+			t.Errorf("got %s, want only the rejection", got)
+		}
+	})
+
 	t.Run("the owner's own files", func(t *testing.T) {
 		dir := t.TempDir()
 		if err := os.Mkdir(filepath.Join(dir, "_default"), 0o755); err != nil {
