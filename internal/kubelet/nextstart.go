@@ -40,6 +40,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 	if node != nil {
 		handlers = node.Status.RuntimeHandlers
 	}
+	profileDir := filepath.Join(k.env.Dir, "seccomp")
 	return nextstart.Problems(nextstart.Node{
 		Handlers:  handlers,
 		Admission: podadmit.Node{Node: node, AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls},
@@ -60,8 +61,9 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			}
 			return k.isMissing(ctx, path)
 		},
+		ProfileDir: profileDir,
 		ProfileMissing: func(name string) bool {
-			return k.isMissing(ctx, filepath.Join(k.env.Dir, "seccomp", name))
+			return k.isMissing(ctx, filepath.Join(profileDir, name))
 		},
 		Status: func(uid types.UID) *observed.Status {
 			status, _ := k.env.runtime.cache.Get(uid) // a failed inspection still returns the last known status

@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // admit returns why the API would reject the pods of a replacement, or else sets next.pod. A dry run sees none of the
@@ -72,6 +73,16 @@ func (r *run) admit(ctx context.Context, next *replacement, all []*replacement) 
 	}
 	next.pod = admitted
 	return "", nil
+}
+
+// missingClass matches the API's rejections of a pod whose RuntimeClass or PriorityClass does not exist.
+var missingClass = regexp.MustCompile(`RuntimeClass "[^"]*" not found|no PriorityClass with name`)
+
+func admissionRemedy(rejection string) shellword.Remedy {
+	if missingClass.MatchString(rejection) {
+		return "define the class, or correct its name in the workload"
+	}
+	return "adapt the workload, or change the policy that rejects it"
 }
 
 // newPod returns a pod as the controller of a workload would create it, and that controller's service account. The

@@ -71,6 +71,7 @@ func (r *run) nodeAfterEdit(ctx context.Context, workload manifest.Key) nextstar
 		HostPathMissing: func(path string) bool {
 			return r.isMissing(ctx, path) && !r.mayCreate(poddata.HostPath(path), workload)
 		},
+		ProfileDir: r.seccompDir(),
 		ProfileMissing: func(name string) bool {
 			return r.Data.IsMissing(ctx, filepath.Join(r.seccompDir(), name)) && !r.mayInstallProfiles()
 		},

@@ -59,7 +59,7 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			return err
 		}
 		if rejection != "" && next.required > 0 {
-			r.hold(next.doc, "", "its pod would be stopped, and the API would reject the new pod: "+rejection, "adapt the workload, or change the policy that rejects it")
+			r.hold(next.doc, "", "its pod would be stopped, and the API would reject the new pod: "+rejection, admissionRemedy(rejection))
 		}
 	}
 

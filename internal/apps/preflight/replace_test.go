@@ -208,3 +208,20 @@ func TestExamplesRunHardened(t *testing.T) {
 		t.Error("found no example")
 	}
 }
+
+func TestRemedyOfARejectedPod(t *testing.T) {
+	for rejection, want := range map[string]string{
+		`pod rejected: RuntimeClass "gvisor" not found`: "define the class",
+		"no PriorityClass with name high was found":     "define the class",
+		"denied by a policy":                            "adapt the workload",
+	} {
+		r := edit(t, recreated("db", "1", ""), recreated("db", "500m", ""))
+		n := servingNode(r.Before...)
+		n.DryRunPod = func(context.Context, string, *v1.Pod) (*v1.Pod, error) {
+			return nil, apierrors.NewBadRequest(rejection)
+		}
+		if got := n.check(t, r).Problems(); len(got) != 1 || !strings.HasPrefix(string(got[0].Hint), want) {
+			t.Errorf("%s: got %v, want the remedy %q", rejection, got, want)
+		}
+	}
+}

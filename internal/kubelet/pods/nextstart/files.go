@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // missingFiles checks the files of the host that a pod requires.
@@ -27,7 +28,7 @@ func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
 		if n.ProfileMissing(profile) {
 			obstacles = append(obstacles, Obstacle{
 				Cause:  "the seccomp profile " + profile + " does not exist",
-				Remedy: "put the file into the kubelet's seccomp directory, or correct the pod's localhostProfile",
+				Remedy: shellword.Remedyf("put the file into %s, or correct the pod's localhostProfile", n.ProfileDir),
 			})
 		}
 	}

@@ -45,6 +45,8 @@ type Node struct {
 	CheckHandler func(name string) error
 	// HostPathMissing reports whether the path of a hostPath volume is known not to exist.
 	HostPathMissing func(path string) bool
+	// ProfileDir is the directory of the localhost seccomp profiles.
+	ProfileDir string
 	// ProfileMissing reports whether a localhost seccomp profile is known not to exist.
 	ProfileMissing func(name string) bool
 	// Status returns the runtime's last status of a pod, or nil.
