@@ -65,7 +65,7 @@ func TestEveryCallerHolds(t *testing.T) {
 		"a reference": {want: "settings does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, n.api.CoreV1().ConfigMaps("default").Delete(n.t.Context(), "settings", metav1.DeleteOptions{}))
 		}},
-		"a full store": {want: "accepts no new objects", callers: withAgent, omitted: "the store's free space", prepare: func(n *holdNode) {
+		"a full store": {want: "accepts no new objects", callers: withAgent, omitted: "the API's database", prepare: func(n *holdNode) {
 			n.shortage.Store(&health.Problem{})
 		}},
 		"admission": {want: "the API would reject the new pod", callers: everyCaller, prepare: func(n *holdNode) {

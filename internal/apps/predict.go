@@ -51,11 +51,12 @@ func Unpredicted() []string {
 }
 
 // Predict runs the checks that the node would run if desired replaced applied, except for [Unpredicted]. It changes
-// nothing. others are applied documents that stay as they are.
-func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revision.Record, applied, desired, others []manifest.Document) ([]Prediction, error) {
+// nothing. others are applied documents that stay as they are. All files must have the node's names, which decide
+// the applications together with roots; see [manifestdir.Set].
+func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revision.Record, applied, desired, others []manifest.Document, roots ...string) ([]Prediction, error) {
 	checks := preflight.New(cfg, preflight.NoAgent{})
 	all := slices.Concat(desired, others)
-	in := newInput(manifestdir.Set{Documents: all}, true)
+	in := newInput(manifestdir.Set{Documents: all, Roots: roots}, true)
 	whole := rollout.Edit{Before: applied, After: desired}
 	waits := []preflight.PortWait{{Released: checks.ReleasedPorts(whole)}}
 

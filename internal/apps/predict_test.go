@@ -2,8 +2,10 @@ package apps
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -44,4 +47,20 @@ func TestPredictionOfANewServiceOnATakenPort(t *testing.T) {
 	if len(got) != 1 || len(got[0].Problems) > 0 || !strings.Contains(got[0].Warnings[0].Message, "Service default/shop") {
 		t.Errorf("got %+v, want only a warning that names the holder", got)
 	}
+}
+
+// Each file at the top of a repository's path is an application of its own.
+func TestPredictionGroupsByRoots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t, "web")
+		applied := []manifest.Document{n.workload("db"), n.workload("web", "image: db", "image: web")}
+		desired := []manifest.Document{n.workload("db", "/films, type", "/flims, type"), applied[1]}
+		for i := range desired {
+			desired[i].File = "git:apps/" + desired[i].File
+		}
+		got, err := Predict(t.Context(), n.checks.Config, nil, applied, desired, nil, "git:apps")
+		if err != nil || len(got) != 1 || len(got[0].Problems) == 0 || slices.Contains(got[0].Blocked, applied[1].Key) {
+			t.Errorf("got %+v, %v, want only db held", got, err)
+		}
+	})
 }

@@ -47,7 +47,7 @@ type NoAgent struct{}
 
 // Omitted names the checks that pass only because they have no facts.
 func (NoAgent) Omitted() []string {
-	return []string{"the store's free space", "the users and VOLUME directories of images", "data in hidden volumes"}
+	return []string{"free space in the API's database", "the users and VOLUME directories of images", "data in hidden volumes"}
 }
 
 // Shortage returns nil.

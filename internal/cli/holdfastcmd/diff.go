@@ -41,9 +41,10 @@ the edits that are not applied. The applied objects of an invalid file are kept.
 The applied state is read from the root directory, so the node need not be
 running. On a running node, diff also reports the edits that the node would
 hold: for an immutable field, a missing Secret, key or claim, a new pod that
-would not fit or start, a port in use, or a program without its data. It pulls
-no image and renders no chart, and names what it has not checked. It also
-reports new pods whose name conflicts with a pod from another source.
+would not fit or start, a port in use, or a program without its data. Static
+pods get none of these checks. diff pulls no image, renders no chart, and names
+what it has not checked. It also reports new pods whose name conflicts with a
+pod from another source.
 
 The exit code is 0 if there is no difference, 1 if there is one or a document
 would be rejected, and 2 if the comparison failed.`,

@@ -95,20 +95,22 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	noteErasures(changes, report.Warnings)
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, report.Problems)
+	noteSuspended(changes, report.Applications)
+	noteStaticPods(changes, applied)
 	problems := slices.Concat(p.rejected, set.Problems)
 	var warnings []health.Problem
-	var unchecked []string
+	unchecked := []string{"everything that can hold it (no check has run, because the node is not ready)"}
 	if report.Ready {
 		unchecked = apps.Unpredicted()
-		predictions, err := predict(ctx, in, settings, applied, set.Documents, others)
+		predictions, err := predict(ctx, in, settings, p, applied, others)
 		if err != nil {
 			return manifestdiff.Difference{}, fmt.Errorf("check the edits against the node: %w", err)
 		}
 		for _, prediction := range predictions {
 			noteHeld(changes, prediction.Blocked)
 			noteRename(applications, prediction)
-			problems = append(problems, prediction.Problems...)
-			warnings = append(warnings, prediction.Warnings...)
+			problems = append(problems, p.asGiven(prediction.Problems)...)
+			warnings = append(warnings, p.asGiven(prediction.Warnings)...)
 		}
 	}
 	replaces := p.place
@@ -199,6 +201,37 @@ func noteErasures(changes []manifestdiff.Change, warnings []health.Problem) {
 			lastsUntilStop := w.Code == health.ClaimDeleting || w.Code == health.DataInImageVolume
 			if c.StopsPods && lastsUntilStop && w.Object.String() == c.Object {
 				changes[i].Erases(w.Message)
+			}
+		}
+	}
+}
+
+// noteSuspended marks the changes that wait for a paused or stopped application.
+func noteSuspended(changes []manifestdiff.Change, applications []control.Application) {
+	for i, c := range changes {
+		for _, app := range applications {
+			isWritten := c.Action == manifestdiff.Add || c.Action == manifestdiff.Update
+			switch {
+			case app.Name != c.Application:
+			case app.State == appstatus.Paused && (isWritten || c.Action == manifestdiff.Remove):
+				changes[i].Note("the change waits while its application is paused")
+			case app.Stopped && isWritten:
+				changes[i].Note("the change waits while its application is stopped")
+			}
+		}
+	}
+}
+
+// noteStaticPods marks the edits of static pods that have data. A static pod is in no application, so no check holds
+// its edits.
+func noteStaticPods(changes []manifestdiff.Change, applied []manifest.Document) {
+	for _, d := range applied {
+		if !rollout.IsStaticPod(d.Key) || !rollout.HasData([]manifest.Document{d}) {
+			continue
+		}
+		for i, c := range changes {
+			if c.Action == manifestdiff.Update && c.Object == d.Key.String() {
+				changes[i].Note("the node does not check that a static pod keeps its data")
 			}
 		}
 	}

@@ -184,3 +184,36 @@ func TestNoteRolledBack(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffSaysWhatIsNotCheckedOrWaits(t *testing.T) {
+	files := func(version string) map[string]string {
+		return map[string]string{
+			"shop.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}, data: {a: " + version + "}}",
+			"db.yaml": "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {volumes: [{name: d, hostPath: {path: /srv/" + version + "}}], " +
+				"containers: [{name: c, image: db, volumeMounts: [{name: d, mountPath: /data}]}]}}",
+		}
+	}
+	in, dir := appliedInstance(t, files("old"))
+	write(t, dir, files("new"))
+
+	for state, want := range map[string]string{
+		"Good":    "",
+		"Paused":  "the change waits while its application is paused",
+		"Stopped": "the change waits while its application is stopped",
+	} {
+		report := control.Report{Applications: []control.Application{{Name: "shop", State: state, Stopped: state == "Stopped"}}}
+		got, err := Diff(t.Context(), in, DiffConfig{}, report)
+		if err != nil || len(got.Changes) != 2 {
+			t.Fatalf("got %+v, %v", got, err)
+		}
+		if effect := got.Changes[0].Effect; effect != want {
+			t.Errorf("%s: got the effect %q, want %q", state, effect, want)
+		}
+		if effect := got.Changes[1].Effect; !strings.HasSuffix(effect, "does not check that a static pod keeps its data") {
+			t.Errorf("%s: got the effect %q for the static pod", state, effect)
+		}
+		if !strings.Contains(strings.Join(got.Unchecked, ""), "no check has run") {
+			t.Errorf("got the omitted checks %q, want all", got.Unchecked)
+		}
+	}
+}

@@ -82,14 +82,14 @@ func withDirectory(active, dir manifestdir.Set, place string) manifestdir.Set {
 	return manifestdir.Set{Documents: slices.Concat(others, dir.Documents), Invalid: dir.Invalid, Roots: active.Roots}
 }
 
-// withFiles returns the active set after single files have replaced the documents of the same objects. Their
-// other documents are placed at the top of the manifest directory.
-func withFiles(active, files manifestdir.Set) manifestdir.Set {
-	set := manifestdir.Set{Documents: slices.Clone(active.Documents), Roots: active.Roots}
+// withFiles returns the active set after single files have replaced the documents of the same objects. All files
+// in the result have the node's names.
+func (l layout) withFiles(files manifestdir.Set) manifestdir.Set {
+	set := manifestdir.Set{Documents: slices.Clone(l.active), Roots: l.roots}
 	for _, d := range files.Documents {
 		i := slices.IndexFunc(set.Documents, func(old manifest.Document) bool { return old.Key == d.Key })
 		if i < 0 {
-			d.File = filepath.Base(d.File)
+			d.File = l.nameOf(d.File, files.Documents)
 			set.Documents = append(set.Documents, d)
 			continue
 		}
@@ -97,10 +97,31 @@ func withFiles(active, files manifestdir.Set) manifestdir.Set {
 		set.Documents[i] = d
 	}
 	for _, f := range files.Invalid {
-		f.File = filepath.Base(f.File)
+		f.File = l.nameOf(f.File, files.Documents)
 		set.Invalid = append(set.Invalid, f)
 	}
 	return set
+}
+
+// nameOf returns the node's name for a file that a command was given. docs include the file's documents. A file is
+// a copy if the node has its known objects in one file. Any other file from outside the manifest directory would
+// be placed at the top of that directory.
+func (l layout) nameOf(file string, docs []manifest.Document) string {
+	var originals []string
+	for _, d := range docs {
+		if old, isActive := rollout.Find(l.active, d.Key); isActive && d.File == file {
+			originals = append(originals, old.File)
+		}
+	}
+	if originals = slices.Compact(originals); len(originals) == 1 {
+		return originals[0]
+	}
+	if dir, err := filepath.Abs(filepath.Dir(file)); err == nil {
+		if place, isInside := l.inManifestDir(dir); isInside {
+			return filepath.Join(place, filepath.Base(file))
+		}
+	}
+	return filepath.Base(file)
 }
 
 // noteApplications sets the application of each change, and marks the changes that an invalid file holds. It

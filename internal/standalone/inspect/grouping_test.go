@@ -1,13 +1,16 @@
 package inspect
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -29,7 +32,7 @@ func TestNoteApplications(t *testing.T) {
 		want  []string
 	}{
 		{"a directory", held, []string{"update shop: not applied until you correct shop/x.yaml", "remove blog: "}},
-		{"single files", withFiles(before, files), []string{"update shop: ", "unchanged blog: ", "add wiki: "}},
+		{"single files", layout{active: before.Documents}.withFiles(files), []string{"update shop: ", "unchanged blog: ", "add wiki: "}},
 	} {
 		changes := manifestdiff.Compare(before.Documents, tt.after.Documents, nil, "node")
 		noteApplications(changes, before, tt.after)
@@ -72,6 +75,43 @@ func TestCheckNamesApplicationsAsTheNode(t *testing.T) {
 		}
 		if diff := cmp.Diff(got, want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", path, diff)
+		}
+	}
+}
+
+func TestNamedFilesAreCheckedAsOnTheNode(t *testing.T) {
+	configMap := func(name string) string {
+		return "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}}\n"
+	}
+	in, dir := appliedInstance(t, map[string]string{"db.yaml": configMap("db"), "shop/web.yaml": configMap("web")})
+	active, err := manifestdir.Saved(in.ManifestState(), manifest.New())
+	testkit.Must(t, err)
+	t.Chdir(in.Root)
+	write(t, "try", map[string]string{"db.yaml": configMap("db"), "web.yaml": configMap("added") + configMap("web"), "wiki.yaml": configMap("wiki")})
+	write(t, dir, map[string]string{"shop/new.yaml": configMap("new")})
+
+	for _, tt := range []struct {
+		paths []string
+		want  map[string]string // the file on the node, by object
+	}{
+		{[]string{dir + "/db.yaml"}, map[string]string{"db": "db.yaml"}},
+		{[]string{dir + "/shop/new.yaml"}, map[string]string{"new": "shop/new.yaml"}},
+		{[]string{"try/db.yaml", "try/wiki.yaml"}, map[string]string{"db": "db.yaml", "wiki": "wiki.yaml"}},
+		{[]string{"try/web.yaml"}, map[string]string{"added": "shop/web.yaml", "web": "shop/web.yaml"}},
+	} {
+		cfg := manifestdir.ReadConfig{Recursive: true, Parser: manifest.New(), Check: kubelet.NewCheck("edge-1")}
+		p, err := readProposal(in, nodeconfig.Config{}, DiffConfig{Paths: tt.paths}, cfg, manifestdir.Set{Documents: active})
+		testkit.Must(t, err)
+		got := map[string]string{}
+		for _, d := range p.onNode() {
+			got[d.Key.Name] = d.File
+			problem := p.asGiven([]manifest.Problem{d.Problem(manifest.ReasonNotApplied, "", "held", "")})[0]
+			if !slices.Contains(tt.paths, problem.File) {
+				t.Errorf("%s: got a problem in %s, want the given name", tt.paths, problem.File)
+			}
+		}
+		if diff := cmp.Diff(got, tt.want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", tt.paths, diff)
 		}
 	}
 }

@@ -24,9 +24,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
-// predict returns the edits that the running node would hold if desired replaced applied. others are
+// predict returns the edits that the running node would hold if a proposal replaced applied. others are
 // the applied documents that stay as they are. predict does not render charts.
-func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Config, applied, desired, others []manifest.Document) ([]apps.Prediction, error) {
+func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Config, p proposal, applied, others []manifest.Document) ([]apps.Prediction, error) {
 	api, err := in.AdminConfig()
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 	if err != nil {
 		return nil, err
 	}
-	return apps.Predict(ctx, checks, records, applied, desired, others)
+	return apps.Predict(ctx, checks, records, applied, p.onNode(), others, p.after.Roots...)
 }
 
 // splitReplaced splits the applied documents into those that docs replace, and the others. docs replace the
@@ -93,8 +93,7 @@ func noteHeld(changes []manifestdiff.Change, held []manifest.Key) {
 	}
 }
 
-// noteRename marks the application that a prediction takes as a rename. It finds the application by an object, because
-// the names of a prediction's applications follow the paths that the user has given.
+// noteRename marks the application that a prediction takes as a rename. It finds the application by an object.
 func noteRename(groups []control.Group, p apps.Prediction) {
 	for i, group := range groups {
 		if p.RenameOf != "" && slices.Contains(group.Objects, p.Objects[0].String()) {

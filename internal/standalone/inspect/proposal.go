@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -22,6 +24,31 @@ type proposal struct {
 	place   string
 	// rejected are the causes for which the node would reject a work tree.
 	rejected []manifest.Problem
+}
+
+// onNode returns the documents that were read, with the node's names for their files. Those names decide which
+// application a document belongs to.
+func (p proposal) onNode() []manifest.Document {
+	docs := slices.Clone(p.set.Documents)
+	for i, d := range docs {
+		if placed, found := rollout.Find(p.after.Documents, d.Key); found {
+			docs[i].File = placed.File
+		}
+	}
+	return docs
+}
+
+// asGiven returns problems of [proposal.onNode] with the file names that the command was given.
+func (p proposal) asGiven(problems []manifest.Problem) []manifest.Problem {
+	problems = slices.Clone(problems)
+	for i, problem := range problems {
+		for _, d := range p.set.Documents {
+			if rollout.ObjectOf(d.Key) == problem.Object {
+				problems[i].File = d.File
+			}
+		}
+	}
+	return problems
 }
 
 // readProposal reads the manifests that c selects. before has the node's active documents.
@@ -44,7 +71,7 @@ func readProposal(in *instance.Instance, settings nodeconfig.Config, c DiffConfi
 	ofPaths.Paths = c.Paths
 	set, _, err := manifestdir.Read(ofPaths)
 	if err != nil || !isDir {
-		return proposal{set: set, after: withFiles(before, set)}, err
+		return proposal{set: set, after: l.withFiles(set)}, err
 	}
 	dir := c.Paths[0]
 	place := l.placeOf(dir, set.Documents)
