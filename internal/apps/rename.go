@@ -47,9 +47,9 @@ func (a *application) withRename(remedy shellword.Remedy) shellword.Remedy {
 	case !a.IsRenaming():
 		return remedy
 	case a.Rename.Revision != 0 && a.Active.Number >= a.Rename.Revision:
-		return shellword.Remedyf("the change is %s; if it is not, do not roll back, which would restore that application; otherwise %s", takenAsRename(a.Rename), remedy)
+		return withPreface(shellword.Remedyf("the change is %s (if it is not, do not roll back, which would restore that application)", takenAsRename(a.Rename)), remedy)
 	default:
-		return shellword.Remedyf("the change is %s; if it is not, remove the new files, and add them again once %s is no longer listed; otherwise %s",
-			takenAsRename(a.Rename), a.name, remedy)
+		return withPreface(shellword.Remedyf("the change is %s (if it is not, remove the new files, and add them again once %s is no longer listed)",
+			takenAsRename(a.Rename), a.name), remedy)
 	}
 }

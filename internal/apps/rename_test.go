@@ -44,8 +44,11 @@ func TestGuessedRenameSaysSo(t *testing.T) {
 			tc.outcome(a)
 
 			hint := append(a.heldProblems(), a.rolloutProblems(c.facts(a))...)[0].Hint
-			if strings.Contains(string(hint), guess+"; if it is not, "+tc.remedy) != (tc.remedy != "") {
+			if strings.Contains(string(hint), guess+" (if it is not, "+tc.remedy) != (tc.remedy != "") {
 				t.Errorf("got the remedy %q, want after the guess: %q", hint, tc.remedy)
+			}
+			if got := a.view(c.facts(a)).RenameOf; (got == "shop") != (tc.remedy != "") {
+				t.Errorf("got a rename of %q in the status", got)
 			}
 			if history := a.view(c.facts(a)).History; len(history) > 1 && !strings.HasPrefix(history[1].Message, guess) {
 				t.Errorf("got the history %+v, want the guess at revision 2", history)

@@ -391,6 +391,9 @@ func (a *application) view(f revision.Facts) control.Application {
 	view.Starting = a.run == confirming && a.Active != nil
 	view.AwaitsData = a.run == awaitingData
 	view.PausedByOwner = a.PausedByOwner
+	if a.IsRenaming() {
+		view.RenameOf = a.Rename.From
+	}
 	files := filesOf(a.allDocuments())
 	if a.source != nil {
 		files.Insert(a.source.Invalid...)

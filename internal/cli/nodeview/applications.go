@@ -75,6 +75,9 @@ func PrintApplication(w io.Writer, d appstatus.Details, format cli.Format, now t
 	if len(d.Problems) == 0 { // A problem would repeat the cause.
 		field("Cause", app.Message)
 	}
+	if app.RenameOf != "" && app.State == appstatus.OnTrial { // In the other states, a remedy says so.
+		field("Change", "taken as a rename of application "+app.RenameOf+", which a rollback would restore")
+	}
 	field("Files", app.Files...)
 	for _, f := range d.Ignored {
 		field("Ignored", f.File+":", f.Reason)

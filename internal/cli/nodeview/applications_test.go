@@ -150,3 +150,14 @@ func TestApplicationRow(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusNamesAGuessedRename(t *testing.T) {
+	var out strings.Builder
+	d := appstatus.Details{Application: control.Application{Name: "blog", State: appstatus.OnTrial, RenameOf: "site"}}
+	if err := nodeview.PrintApplication(&out, d, cli.Table, now); err != nil {
+		t.Fatal(err)
+	}
+	if want := "taken as a rename of application site"; !strings.Contains(out.String(), want) {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+}

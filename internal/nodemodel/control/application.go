@@ -30,6 +30,8 @@ type Application struct {
 	AwaitsData bool `json:"awaitsData,omitempty"`
 	// PausedByOwner is set from "holdfast pause" until the application is resumed, or started as a whole.
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
+	// RenameOf is the application that the node takes this one to be a rename of, until the change is good.
+	RenameOf string `json:"renameOf,omitempty"`
 	// StaticPods are in the files of the application or use its claims, but are not stopped with it.
 	StaticPods []health.Object `json:"staticPods,omitempty"`
 	// StoppedWorkloads were stopped one by one, which pauses the application. StoppedServices lead only to them.
