@@ -31,12 +31,15 @@ type fetchError struct {
 
 func (e *fetchError) Error() string { return e.problem.Summary() }
 
+// retrying is the remedy of an error that the next attempt may not have.
+const retrying = "retrying"
+
 // failure returns the result of an attempt that has ended with an error.
 func failure(at manifest.Document, err error) result {
 	if fetch, ok := errors.AsType[*fetchError](err); ok {
 		return result{problems: []manifest.Problem{fetch.problem}, fetch: fetch}
 	}
-	return result{problems: []manifest.Problem{at.Problem(manifest.ReasonNotApplied, "", err.Error(), "retrying")}}
+	return result{problems: []manifest.Problem{at.Problem(manifest.ReasonNotApplied, "", err.Error(), retrying)}}
 }
 
 // circumstances returns what the checks of a plan need to know of its application and of the others.

@@ -121,8 +121,13 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		return 0, err
 	}
 
-	if problems := c.evaluate(ctx, &p, r, new(atomic.Bool)).problems; len(problems) > 0 {
-		return 0, fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
+	if found := c.evaluate(ctx, &p, r, new(atomic.Bool)); len(found.problems) > 0 {
+		problem := found.problems[0]
+		if len(found.Data.Problems) > 0 {
+			// The steps that copy data end with a start, which applies the files and not this revision.
+			problem.Hint = shellword.Remedyf("make the change in the files instead; %q then shows what to do with the data", shellword.Command("holdfast status", name))
+		}
+		return 0, newRejectedError(name, problem)
 	}
 	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !r.History.HasFailed {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+

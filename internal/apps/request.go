@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // A request is a change that a command waits for. Unlike an edit it is attempted once, and is not saved.
@@ -18,6 +19,28 @@ type request struct {
 	// abandoned is closed if the command no longer waits.
 	abandoned <-chan struct{}
 	result    chan error
+}
+
+// A rejectedError says that a check has rejected the change of a command.
+type rejectedError struct {
+	application string
+	problem     manifest.Problem
+}
+
+// newRejectedError returns the error of a command for a problem that would hold an edit.
+func newRejectedError(application string, p manifest.Problem) error {
+	if p.Hint == retrying {
+		p.Hint = "" // A command is attempted once.
+	}
+	return &rejectedError{application, p}
+}
+
+func (e *rejectedError) Error() string {
+	text := fmt.Sprintf("application %s is unchanged: %s", e.application, e.problem.Summary())
+	if e.problem.Hint != "" {
+		text += "\n  Remedy: " + string(e.problem.Hint)
+	}
+	return text
 }
 
 // submit passes a change to the state machine, and waits until it has been applied or has failed a check.
@@ -39,6 +62,9 @@ func (c *Controller) submit(ctx context.Context, name string, change revision.Ch
 		c.wake.Notify()
 		return ctx.Err()
 	case err = <-r.result:
+	}
+	if _, isRejected := errors.AsType[*rejectedError](err); isRejected {
+		return err
 	}
 	if err != nil {
 		return fmt.Errorf("application %s: %w", name, err)
@@ -88,7 +114,7 @@ func (a *application) reviewRequest() {
 	case a.run == awaitingData:
 		a.answer(errors.New(`its data has been moved, so it is not started; see "holdfast status"`))
 	case k != nil && k.change == a.request.change && len(k.result.problems) > 0:
-		a.answer(fmt.Errorf("it is unchanged: %s", k.result.problems[0].Summary()))
+		a.answer(newRejectedError(a.name, k.result.problems[0]))
 	}
 }
 

@@ -3,7 +3,6 @@ package apps
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -50,7 +49,7 @@ func (c *Controller) Restart(ctx context.Context, name string) error {
 	}
 
 	if problems := c.evaluate(ctx, &p, r, nil).problems; len(problems) > 0 {
-		return fmt.Errorf("application %s is unchanged: %s", name, problems[0].Summary())
+		return newRejectedError(name, problems[0])
 	}
 	return c.with(ctx, name, c.restartWorkloads)
 }

@@ -75,6 +75,11 @@ func (a *application) noteUpdate(err error) {
 		return
 	}
 	failure := &revision.UpdateFailure{Since: time.Now(), Message: err.Error(), Images: a.Active.Images}
+	if rejection, ok := errors.AsType[*rejectedError](err); ok {
+		failure.Object, failure.Message, failure.Hint = rejection.problem.Object, rejection.problem.Message, rejection.problem.Hint
+	} else if fetch, ok := errors.AsType[*fetchError](err); ok {
+		failure.Object, failure.Message = fetch.problem.Object, fetch.problem.Message
+	}
 	if a.updateHasFailed() {
 		failure.Since = a.UpdateFailure.Since
 	}
@@ -92,8 +97,17 @@ func (a *application) updateProblems() []health.Problem {
 		return nil
 	}
 	remedy := shellword.Remedyf("once the cause is gone, run %q", shellword.Command("holdfast update", a.name))
-	p := a.placeOf(health.Object{}).Warning(health.UpdateFailed, "", "the last update of images failed: "+a.UpdateFailure.Message, remedy)
-	p.Since = a.UpdateFailure.Since
+	failure := a.UpdateFailure
+	if failure.Hint != "" {
+		remedy = failure.Hint + "; " + remedy
+	}
+	at := a.placeOf(failure.Object)
+	cause := health.Problem{Message: failure.Message}
+	if rollout.ObjectOf(at.Key) != failure.Object {
+		cause.Object = failure.Object // It has no document here, for example because a chart renders it.
+	}
+	p := at.Warning(health.UpdateFailed, "", "the last update of images failed: "+cause.Summary(), remedy)
+	p.Since = failure.Since
 	return []health.Problem{p}
 }
 

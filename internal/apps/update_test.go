@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -58,4 +59,30 @@ func TestFailedUpdateIsReported(t *testing.T) {
 		testkit.Must(t, update(control.UpdateOptions{}))
 		wantWarning("after an update that found nothing new", false)
 	})
+}
+
+func TestRejectedCommandHasARemedy(t *testing.T) {
+	for _, caller := range []string{"restart", "paused", "update", "rollback"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			if caller == "rollback" {
+				n.try("edit", n.workload("db", "value: first", "value: second"))
+			}
+			testkit.Must(t, os.Remove(n.dir+"/kubelet/seccomp/db.json"))
+			remedy := "put the file into " + n.dir + "/kubelet/seccomp, "
+			if got := n.try(caller); !strings.HasPrefix(got, "application db is unchanged: db.yaml:") || !strings.Contains(got, "Remedy: "+remedy) {
+				t.Errorf("%s: got %q, want the cause and the remedy %q", caller, got, remedy)
+			}
+			if caller != "update" {
+				return
+			}
+
+			records, err := SavedRecords(n.dir, n.cfg.Parser)
+			testkit.Must(t, err)
+			warning := newApplication("db", records["db"]).updateProblems()[0]
+			if text := warning.Summary(); strings.Count(text, "db.yaml") != 1 || strings.Count(text, "default/db") != 1 || !strings.HasPrefix(string(warning.Hint), remedy) {
+				t.Errorf("got the warning %q, want its place once, and the remedy %q", warning, remedy)
+			}
+		})
+	}
 }

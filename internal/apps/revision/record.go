@@ -47,6 +47,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
@@ -168,6 +169,9 @@ type UpdateFailure struct {
 	// Since is when the updates began to fail, and Message is the latest cause.
 	Since   time.Time `json:"since"`
 	Message string    `json:"message"`
+	// Object is what Message is about, and Hint is its remedy. Each may be empty.
+	Object health.Object    `json:"object,omitzero"`
+	Hint   shellword.Remedy `json:"hint,omitempty"`
 	// Images are those of the applied revision at that time. The failure says nothing about other images.
 	Images []string `json:"images"`
 }
