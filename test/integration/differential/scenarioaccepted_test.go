@@ -135,6 +135,14 @@ var accepted = []acceptedDifference{
 		implies: `^GROUP\.(state\.terminated\.|lastState\.|(containerID|imageID|user|resources|allocatedResources)\S*: .*, upstream (<nil>)?$)`,
 	},
 	{
+		reason: "upstream can count the loss of such a container as a restart",
+		line:   re(`^status\.containerStatuses\[(\w+)\]\.restartCount`), story: re(finished),
+		onlyIf: func(ours facts, container string) bool {
+			journal, _ := ours["journal["+container+"]"].(string)
+			return ours["status.containerStatuses["+container+"].restartCount"] == float64(strings.Count(journal, "start ")-1)
+		},
+	},
+	{
 		reason: "upstream counts such a container as failed",
 		line:   re(`^status\.containerStatuses\[\w+\]\.state\.terminated\.reason: Holdfast has Completed, upstream ContainerStatusUnknown$`), story: re(finished),
 		implies: `^status\.(phase: Holdfast has Succeeded, upstream Failed|conditions\[\w+\]\.reason: Holdfast has PodCompleted, upstream (PodFailed|<nil>))$`,
@@ -191,6 +199,10 @@ var accepted = []acceptedDifference{
 		reason: "upstream gives a rejected pod a full status once the pod is deleted",
 		line:   re(`^status\.observedGeneration: Holdfast has 1, upstream 2$`), story: re(`(?s)memory: 9Ti.*step: delete`),
 		implies: `^status\.\S+: Holdfast has <nil>,`,
+	},
+	{
+		reason: "a new kubelet reports a finished pod once more, before or after the deletion has raised its generation",
+		line:   re(`^status\.(conditions\[\w+\]\.)?observedGeneration: Holdfast has \d+, upstream \d+$`), story: re(`(?s)` + anyOutage + `.*step: delete\n` + finished),
 	},
 	{reason: "an ephemeral container has started too", line: re(`^status\.ephemeralContainerStatuses\[\w+\]\.started.*upstream <nil>$`)},
 	{reason: "only the token's file has the pod's user, and not its symlink", line: re(`\.file\[[^*]*/token\]\.owner: Holdfast has 0:\d+, upstream [1-9]`)},
