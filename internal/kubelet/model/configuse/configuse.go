@@ -18,24 +18,32 @@ import (
 // apierrors.IsNotFound; any other error means that the object's state is unknown.
 type Getter func(podvolumes.Ref) (runtime.Object, error)
 
+// A value refers to the content of one key, which is text or data. It is not a copy.
+type value struct {
+	from podvolumes.Ref
+	text string
+	data []byte
+}
+
+func (v value) size() int { return len(v.text) + len(v.data) }
+
 // valueOf returns the value of a key in the referenced object.
-func valueOf(r podvolumes.Use, object runtime.Object, key string) (value []byte, found bool) {
+func valueOf(r podvolumes.Use, object runtime.Object, key string) (v value, found bool) {
+	v.from = r.Object
 	switch o := object.(type) {
 	case *v1.Secret:
-		value, found = o.Data[key]
+		v.data, found = o.Data[key]
 	case *v1.ConfigMap:
-		if text, ok := o.Data[key]; ok {
-			return []byte(text), true
-		}
-		if r.AsFiles {
-			value, found = o.BinaryData[key]
+		v.text, found = o.Data[key]
+		if !found && r.AsFiles {
+			v.data, found = o.BinaryData[key]
 		}
 	}
-	return value, found
+	return v, found
 }
 
 // selected returns the keys that the reference selects in its object, each with its name in the
-// container. The object may lack some of them.
+// container, without the reference's prefix. The object may lack some of them.
 func selected(r podvolumes.Use, object runtime.Object) []v1.KeyToPath {
 	if len(r.Items) > 0 {
 		return r.Items
@@ -50,7 +58,7 @@ func selected(r podvolumes.Use, object runtime.Object) []v1.KeyToPath {
 	}
 	items := make([]v1.KeyToPath, len(keys))
 	for i, key := range keys {
-		items[i] = v1.KeyToPath{Key: key, Path: r.Prefix + key}
+		items[i] = v1.KeyToPath{Key: key, Path: key}
 	}
 	return items
 }

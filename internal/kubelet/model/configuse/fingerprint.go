@@ -1,10 +1,12 @@
 package configuse
 
 import (
+	"bufio"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -34,7 +36,8 @@ type fingerprint struct {
 
 // Fingerprint identifies the values that a container would read if it started now, and that it never
 // reads again: those of its environment and its subPath mounts. It returns "" for a container that
-// refers to no ConfigMap or Secret in these ways, and if the state of an object is unknown.
+// refers to no ConfigMap or Secret in these ways, if the state of an object is unknown, and if the
+// names or values exceed their limits.
 func Fingerprint(pod *v1.Pod, c *v1.Container, get Getter, key KeyFunc) string {
 	if !readsOnce(pod, c) {
 		return ""
@@ -95,51 +98,84 @@ func subPathReferences(pod *v1.Pod, m v1.VolumeMount) []podvolumes.Use {
 }
 
 func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (fingerprint, error) {
-	all, err := variables(pod, c, get)
+	left := budget(maxNameBytes)
+	all, err := variables(pod, c, get, &left)
 	if err != nil {
 		return fingerprint{}, err
 	}
 	for _, m := range c.VolumeMounts {
-		files, err := subPathFiles(pod, m, get)
+		files, err := subPathFiles(pod, m, get, &left)
 		if err != nil {
 			return fingerprint{}, err
 		}
 		maps.Copy(all, files)
 	}
 
-	content := map[string][]byte{}
+	names := map[string][]string{} // by object
+	content := budget(maxValueBytes)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		v := all[name]
+		if err := content.spend(v.size()); err != nil {
+			return fingerprint{}, err
+		}
 		object := string(v.from.Kind) + " " + v.from.Name
-		content[object] = fmt.Appendf(content[object], "%q %d %s", name, len(v.data), v.data)
+		names[object] = append(names[object], name)
 	}
 
 	// The pod's UID is part of each digest, so that equal values cannot be recognized across pods.
-	digest := func(data []byte) string {
+	// The encoding must stay the same, or an upgrade reports every running pod as outdated.
+	w := bufio.NewWriter(nil) // hashes a string in pieces, without a copy of the whole
+	digest := func(names []string) string {
 		mac := hmac.New(sha256.New, key)
 		mac.Write([]byte(pod.UID))
-		mac.Write(data)
+		w.Reset(mac)
+		for _, name := range names {
+			v := all[name]
+			fmt.Fprintf(w, "%q %d ", name, v.size())
+			_, _ = w.WriteString(v.text) // A write to a hash never fails.
+			_, _ = w.Write(v.data)
+		}
+		_ = w.Flush()
 		return hex.EncodeToString(mac.Sum(nil)[:8])
 	}
 
 	f := fingerprint{Key: digest(nil), Digests: map[string]string{}}
-	for object, data := range content {
-		f.Digests[object] = digest(data)
+	for object := range names {
+		f.Digests[object] = digest(names[object])
 	}
 	return f, nil
+}
+
+// Limits on the work for one fingerprint. A small spec can refer to a large object thousands of times.
+const (
+	maxNameBytes  = 8 << 20
+	maxValueBytes = 128 << 20
+	// entryOverhead is what each reference and each name costs in addition to its length.
+	entryOverhead = 64
+)
+
+var errTooLarge = errors.New("the container's configuration is too large for a fingerprint")
+
+// A budget is the number of bytes that may still be processed.
+type budget int
+
+func (b *budget) spend(size int) error {
+	*b -= budget(size + entryOverhead)
+	if *b < 0 {
+		return errTooLarge
+	}
+	return nil
 }
 
 // values contains what a container gets from ConfigMaps and Secrets, by variable or by path.
 type values map[string]value
 
-type value struct {
-	from podvolumes.Ref
-	data []byte
-}
-
 // add adds the values of a reference, which replace earlier ones of the same name. A missing object
 // or key adds nothing.
-func (vs values) add(r podvolumes.Use, get Getter) error {
+func (vs values) add(r podvolumes.Use, get Getter, left *budget) error {
+	if err := left.spend(0); err != nil {
+		return err
+	}
 	object, err := get(r.Object)
 	if apierrors.IsNotFound(err) {
 		return nil
@@ -148,18 +184,21 @@ func (vs values) add(r podvolumes.Use, get Getter) error {
 		return err
 	}
 	for _, item := range selected(r, object) {
-		if data, found := valueOf(r, object, item.Key); found {
-			vs[item.Path] = value{r.Object, data}
+		if err := left.spend(len(r.Prefix) + len(item.Path)); err != nil {
+			return err
+		}
+		if v, found := valueOf(r, object, item.Key); found {
+			vs[r.Prefix+item.Path] = v
 		}
 	}
 	return nil
 }
 
 // variables returns the part of a container's environment that comes from ConfigMaps and Secrets.
-func variables(pod *v1.Pod, c *v1.Container, get Getter) (values, error) {
+func variables(pod *v1.Pod, c *v1.Container, get Getter, left *budget) (values, error) {
 	vs := values{}
 	for _, r := range podvolumes.EnvUses(pod, c) {
-		if err := vs.add(r, get); err != nil {
+		if err := vs.add(r, get, left); err != nil {
 			return nil, err
 		}
 	}
@@ -174,18 +213,22 @@ func variables(pod *v1.Pod, c *v1.Container, get Getter) (values, error) {
 }
 
 // subPathFiles returns the files that a subPath mount exposes, by their path in the container.
-func subPathFiles(pod *v1.Pod, m v1.VolumeMount, get Getter) (values, error) {
+func subPathFiles(pod *v1.Pod, m v1.VolumeMount, get Getter, left *budget) (values, error) {
 	volume := values{}
 	for _, r := range subPathReferences(pod, m) {
-		if err := volume.add(r, get); err != nil {
+		if err := volume.add(r, get, left); err != nil {
 			return nil, err
 		}
 	}
 	files := values{}
 	subPath := path.Clean(m.SubPath)
+	dir := subPath + "/"
 	for name, v := range volume {
 		name = path.Clean(name)
-		if name == subPath || strings.HasPrefix(name, subPath+"/") {
+		if name == subPath || strings.HasPrefix(name, dir) {
+			if err := left.spend(len(m.MountPath)); err != nil {
+				return nil, err
+			}
 			files[path.Join("/", m.MountPath, strings.TrimPrefix(name, subPath))] = v
 		}
 	}

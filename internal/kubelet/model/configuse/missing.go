@@ -19,6 +19,11 @@ type Gap struct {
 // unknown is assumed to be complete.
 func Missing(pod *v1.Pod, get Getter) []Gap {
 	var gaps []Gap
+	type objectKey struct {
+		object podvolumes.Ref
+		key    string
+	}
+	listed := map[objectKey]bool{}
 	for _, r := range podvolumes.Uses(pod) {
 		if r.Optional {
 			continue
@@ -31,7 +36,9 @@ func Missing(pod *v1.Pod, get Getter) []Gap {
 			continue
 		}
 		for _, item := range r.Items {
-			if _, found := valueOf(r, object, item.Key); !found {
+			key := objectKey{r.Object, item.Key}
+			if _, found := valueOf(r, object, item.Key); !found && !listed[key] {
+				listed[key] = true
 				gaps = addGap(gaps, r.Object, item.Key)
 			}
 		}
@@ -45,10 +52,6 @@ func addGap(gaps []Gap, object podvolumes.Ref, keys ...string) []Gap {
 	if i < 0 {
 		return append(gaps, Gap{Object: object, Keys: keys})
 	}
-	for _, key := range keys {
-		if !slices.Contains(gaps[i].Keys, key) {
-			gaps[i].Keys = append(gaps[i].Keys, key)
-		}
-	}
+	gaps[i].Keys = append(gaps[i].Keys, keys...)
 	return gaps
 }
