@@ -41,7 +41,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 		handlers = node.Status.RuntimeHandlers
 	}
 	profileDir := filepath.Join(k.env.Dir, "seccomp")
-	return nextstart.Problems(nextstart.Node{
+	return nextstart.Problems(ctx, nextstart.Node{
 		Handlers:  handlers,
 		Admission: podadmit.Node{Node: node, AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls},
 		Object: memoize(func(ref podvolumes.Ref) (apiruntime.Object, error) {

@@ -33,11 +33,11 @@ var errUnknown = errors.New("another check decides that")
 func (r *run) checkObstacles(ctx context.Context) error {
 	for _, next := range r.interrupted {
 		pod := next.startingPod()
-		for _, o := range nextstart.Obstacles(r.nodeAfterEdit(ctx, next.doc.Key), []*v1.Pod{pod})[pod.UID] {
+		for _, o := range nextstart.Obstacles(ctx, r.nodeAfterEdit(ctx, next.doc.Key), []*v1.Pod{pod})[pod.UID] {
 			r.hold(next.doc, hostPathField(next.doc, o.HostPathVolume), wouldNotStart+o.Cause, o.Remedy)
 		}
 	}
-	return nil
+	return ctx.Err() // After the end of ctx, the obstacles are incomplete.
 }
 
 // startingPod returns a new pod as the kubelet would get it.

@@ -78,7 +78,7 @@ func TestSizeLimits(t *testing.T) {
 			return err
 		}
 		for i := range c.VolumeMounts {
-			if _, _, err := node.SubPath(&c.VolumeMounts[i], env); err != nil {
+			if _, _, err := node.SubPath(&c.VolumeMounts[i], IndexEnv(env)); err != nil {
 				return err
 			}
 		}

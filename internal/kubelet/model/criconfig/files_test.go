@@ -306,7 +306,7 @@ func TestSubPath(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			node := Node{LenientSubPathExpr: test.lenient}
-			got, warnings, err := node.SubPath(&v1.VolumeMount{SubPath: test.path, SubPathExpr: test.expr}, env)
+			got, warnings, err := node.SubPath(&v1.VolumeMount{SubPath: test.path, SubPathExpr: test.expr}, IndexEnv(env))
 			if test.err != "" {
 				if err == nil || !strings.Contains(err.Error(), test.err) {
 					t.Errorf("got error %v, want %q", err, test.err)

@@ -12,11 +12,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
+// An EnvIndex has the values of a container's variables, by name. All mounts of the container share one.
+type EnvIndex map[string]string
+
+// IndexEnv indexes an environment. Of several variables with the same name, the first counts.
+func IndexEnv(env []Var) EnvIndex {
+	index := make(EnvIndex, len(env))
+	for _, v := range slices.Backward(env) {
+		index[v.Name] = v.Value
+	}
+	return index
+}
+
 // SubPath returns a mount's path within its volume, with subPathExpr expanded; "" means the whole
 // volume. It fails if the path is absolute or escapes the volume, or if a variable has no value: the
 // container would get a parent directory, with the data of other pods. With [Node.LenientSubPathExpr], a variable
 // that is defined but empty is a warning instead.
-func (n *Node) SubPath(m *v1.VolumeMount, env []Var) (string, []Warning, error) {
+func (n *Node) SubPath(m *v1.VolumeMount, env EnvIndex) (string, []Warning, error) {
 	if m.SubPathExpr == "" {
 		return m.SubPath, nil, checkSubPath(m.SubPath)
 	}
@@ -41,16 +53,12 @@ func (n *Node) SubPath(m *v1.VolumeMount, env []Var) (string, []Warning, error) 
 }
 
 // expandSubPath expands a mount's subPathExpr. It also returns the names of the variables that contribute nothing.
-func expandSubPath(m *v1.VolumeMount, env []Var) (sub string, undefined, empty []string, err error) {
+func expandSubPath(m *v1.VolumeMount, env EnvIndex) (sub string, undefined, empty []string, err error) {
 	if m.SubPathExpr == "" {
 		return "", nil, nil, nil
 	}
-	values := make(map[string]string, len(env))
-	for _, v := range slices.Backward(env) {
-		values[v.Name] = v.Value
-	}
 	sub, fits := expand(m.SubPathExpr, func(name string) (string, bool) {
-		value, defined := values[name]
+		value, defined := env[name]
 		switch {
 		case !defined:
 			undefined = append(undefined, name)
@@ -69,7 +77,7 @@ func expandSubPath(m *v1.VolumeMount, env []Var) (sub string, undefined, empty [
 const EmptyVariableRemedy = `give the variable a value, and set "strictSubPathExpr: true" in the node's configuration`
 
 // EmptyVariable describes the first variable in a mount's subPathExpr that is defined but empty, or returns "".
-func EmptyVariable(m *v1.VolumeMount, env []Var) string {
+func EmptyVariable(m *v1.VolumeMount, env EnvIndex) string {
 	_, _, empty, err := expandSubPath(m, env)
 	if err != nil || len(empty) == 0 {
 		return ""

@@ -3,10 +3,11 @@
 // The package also finds the configuration that running pods would only see at their next start.
 //
 // It reports only what it knows: an object, image or file whose state cannot be read is assumed to be
-// in order. It changes nothing, and starts no goroutines.
+// in order. It changes nothing, and starts no goroutines. When its context ends, it returns what it has found so far.
 package nextstart
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -67,17 +68,20 @@ type Obstacle struct {
 }
 
 // Obstacles returns why some pods would not start together, by their UIDs.
-func Obstacles(n Node, pods []*v1.Pod) map[types.UID][]Obstacle {
+func Obstacles(ctx context.Context, n Node, pods []*v1.Pod) map[types.UID][]Obstacle {
 	rejections := n.rejections(pods)
 	obstacles := map[types.UID][]Obstacle{}
 	for _, pod := range pods {
+		if ctx.Err() != nil {
+			break
+		}
 		obstacles[pod.UID] = slices.Concat(
 			n.missingObjects(pod),
 			n.missingAccount(pod),
 			n.missingImages(pod),
 			n.missingHandler(pod),
 			n.missingFiles(pod),
-			n.missingVariables(pod),
+			n.missingVariables(ctx, pod),
 			rejections[pod.UID],
 		)
 	}
@@ -86,12 +90,15 @@ func Obstacles(n Node, pods []*v1.Pod) map[types.UID][]Obstacle {
 
 // Problems returns the warnings about the running pods among pods, none of which may be terminating.
 // The Object of each warning is its pod.
-func Problems(n Node, pods []*v1.Pod) []health.Problem {
+func Problems(ctx context.Context, n Node, pods []*v1.Pod) []health.Problem {
 	pods = slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return pod.Status.Phase != v1.PodRunning })
-	obstacles := Obstacles(n, pods)
+	obstacles := Obstacles(ctx, n, pods)
 	var problems []health.Problem
 	for _, pod := range pods {
-		problems = append(problems, n.exposedVolumes(pod)...)
+		if ctx.Err() != nil {
+			break
+		}
+		problems = append(problems, n.exposedVolumes(ctx, pod)...)
 		if !startsAgain(pod) {
 			continue
 		}
@@ -106,7 +113,7 @@ func Problems(n Node, pods []*v1.Pod) []health.Problem {
 		}
 		// The remedy for outdated configuration is a restart, which an obstacle makes harmful.
 		if len(obstacles[pod.UID]) == 0 {
-			problems = append(problems, n.outdatedConfig(pod)...)
+			problems = append(problems, n.outdatedConfig(ctx, pod)...)
 		}
 	}
 	return problems

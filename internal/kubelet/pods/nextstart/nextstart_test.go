@@ -133,7 +133,7 @@ func TestObstacles(t *testing.T) {
 		"device plugin restarts": {container: "resources: {requests: {example.com/gpu: 1}}"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := Problems(testNode(t, "1"), []*v1.Pod{runningPod(t, tc.meta, tc.container, tc.spec)})
+			got := Problems(t.Context(), testNode(t, "1"), []*v1.Pod{runningPod(t, tc.meta, tc.container, tc.spec)})
 			if tc.want == "" && len(got) == 0 {
 				return
 			}
@@ -163,7 +163,7 @@ func TestCapacity(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got []string
-			for _, p := range Problems(testNode(t, "1"), tc.pods) {
+			for _, p := range Problems(t.Context(), testNode(t, "1"), tc.pods) {
 				got = append(got, p.Object.Name)
 			}
 			if strings.Join(got, " ") != tc.want {
@@ -197,7 +197,7 @@ func TestOutdatedConfig(t *testing.T) {
 				return &observed.Status{Containers: []observed.ContainerStatus{{Name: c.Name, State: tc.state, ConfigFingerprint: fingerprint}}}
 			}
 			var got health.Code
-			for _, p := range Problems(n, []*v1.Pod{pod}) {
+			for _, p := range Problems(t.Context(), n, []*v1.Pod{pod}) {
 				got += p.Code
 			}
 			if got != tc.want {

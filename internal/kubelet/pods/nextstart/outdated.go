@@ -1,6 +1,7 @@
 package nextstart
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -14,7 +15,7 @@ import (
 
 // outdatedConfig reports the ConfigMaps and Secrets that have changed since a pod's containers read
 // them. The remedy depends on the pod's workload, and is left to the caller.
-func (n Node) outdatedConfig(pod *v1.Pod) []health.Problem {
+func (n Node) outdatedConfig(ctx context.Context, pod *v1.Pod) []health.Problem {
 	status := n.Status(pod.UID)
 	runsToCompletion := pod.Spec.RestartPolicy != v1.RestartPolicyAlways
 	if status == nil || runsToCompletion {
@@ -23,6 +24,9 @@ func (n Node) outdatedConfig(pod *v1.Pod) []health.Problem {
 
 	var changed []string
 	for i, c := range criconfig.Containers(pod) {
+		if ctx.Err() != nil {
+			break
+		}
 		run := status.Container(c.Name)
 		if run == nil || run.ConfigFingerprint == "" {
 			continue

@@ -1,6 +1,7 @@
 package nextstart
 
 import (
+	"context"
 	"errors"
 	"slices"
 
@@ -12,24 +13,24 @@ import (
 )
 
 // missingVariables checks the variables in the subPathExpr of a pod's mounts, unless the node is lenient.
-func (n Node) missingVariables(pod *v1.Pod) []Obstacle {
+func (n Node) missingVariables(ctx context.Context, pod *v1.Pod) []Obstacle {
 	if n.LenientSubPathExpr {
 		return nil
 	}
 	var obstacles []Obstacle
-	for _, cause := range n.emptyVariables(pod) {
+	for _, cause := range n.emptyVariables(ctx, pod) {
 		obstacles = append(obstacles, Obstacle{Cause: cause, Remedy: "give the variable a value"})
 	}
 	return obstacles
 }
 
 // exposedVolumes warns of the mounts that get a parent directory because the node is lenient.
-func (n Node) exposedVolumes(pod *v1.Pod) []health.Problem {
+func (n Node) exposedVolumes(ctx context.Context, pod *v1.Pod) []health.Problem {
 	if !n.LenientSubPathExpr {
 		return nil
 	}
 	var problems []health.Problem
-	for _, cause := range n.emptyVariables(pod) {
+	for _, cause := range n.emptyVariables(ctx, pod) {
 		problems = append(problems, health.Problem{
 			Code:     health.EmptySubPathVariable,
 			Severity: health.Warning,
@@ -42,9 +43,12 @@ func (n Node) exposedVolumes(pod *v1.Pod) []health.Problem {
 }
 
 // emptyVariables describes the empty variables in the subPathExpr of a pod's mounts.
-func (n Node) emptyVariables(pod *v1.Pod) []string {
+func (n Node) emptyVariables(ctx context.Context, pod *v1.Pod) []string {
 	var causes []string
 	for _, c := range criconfig.Containers(pod) {
+		if ctx.Err() != nil {
+			break
+		}
 		if !slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.SubPathExpr != "" }) {
 			continue
 		}
@@ -52,8 +56,9 @@ func (n Node) emptyVariables(pod *v1.Pod) []string {
 		if err != nil {
 			continue // unknown, or reported as a missing object
 		}
+		variables := criconfig.IndexEnv(env)
 		for i := range c.VolumeMounts {
-			if cause := criconfig.EmptyVariable(&c.VolumeMounts[i], env); cause != "" {
+			if cause := criconfig.EmptyVariable(&c.VolumeMounts[i], variables); cause != "" {
 				causes = append(causes, cause)
 			}
 		}

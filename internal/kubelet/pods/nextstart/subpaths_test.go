@@ -1,6 +1,9 @@
 package nextstart
 
 import (
+	"context"
+	"fmt"
+	"runtime"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -26,12 +29,42 @@ func TestEmptySubPathVariable(t *testing.T) {
 			n.LenientSubPathExpr = tc.lenient
 			container := "env: [{name: T, valueFrom: " + tc.source + "}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(T)}]"
 			var got health.Code
-			for _, p := range Problems(n, []*v1.Pod{runningPod(t, tc.meta, container, "volumes: [{name: v, emptyDir: {}}]")}) {
+			for _, p := range Problems(t.Context(), n, []*v1.Pod{runningPod(t, tc.meta, container, "volumes: [{name: v, emptyDir: {}}]")}) {
 				got += p.Code
 			}
 			if got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestEnvironmentIsIndexedOnce(t *testing.T) {
+	pod := runningPod(t, "", "env: []", "volumes: [{name: v, emptyDir: {}}]")
+	c := &pod.Spec.Containers[0]
+	for i := range 1000 {
+		c.Env = append(c.Env, v1.EnvVar{Name: fmt.Sprint("V", i)})
+		c.VolumeMounts = append(c.VolumeMounts, v1.VolumeMount{Name: "v", SubPathExpr: "$(V0)"})
+	}
+	n := testNode(t, "")
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	causes := n.emptyVariables(t.Context(), pod)
+	runtime.ReadMemStats(&after)
+	if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 10 || len(causes) != 1000 {
+		t.Errorf("allocated %d MiB for %d causes", allocated, len(causes))
+	}
+}
+
+func TestEvaluationStopsWithContext(t *testing.T) {
+	pod := runningPod(t, "", "env: [{name: T}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(T)}]", "volumes: [{name: v, emptyDir: {}}]")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	n := testNode(t, "")
+	if got := Obstacles(ctx, n, []*v1.Pod{pod}); len(got) > 0 {
+		t.Errorf("evaluated a pod: %v", got)
+	}
+	if got := n.emptyVariables(ctx, pod); len(got) > 0 {
+		t.Errorf("evaluated a container: %v", got)
 	}
 }

@@ -159,6 +159,7 @@ func (r *run) envFile(volume, path string) ([]byte, error) {
 // termination message.
 func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, attempt int32) ([]*runtimeapi.Mount, error) {
 	paths := r.s.cfg.Volumes.Paths(r.pod.UID)
+	variables := criconfig.IndexEnv(env)
 	var out []*runtimeapi.Mount
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
@@ -167,7 +168,7 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		if !ok && image == nil {
 			return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 		}
-		sub, warnings, err := r.node.SubPath(m, env)
+		sub, warnings, err := r.node.SubPath(m, variables)
 		if err != nil {
 			return nil, err
 		}
