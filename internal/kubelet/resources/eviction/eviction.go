@@ -198,6 +198,8 @@ type Manager struct {
 	started    time.Time
 	releasedAt time.Time // the last call of ReleaseMemory
 
+	layerWaitBegan time.Time // when a ranking first waited for a layer in this episode of disk pressure
+
 	codeLocked    bool   // lockCode has been called
 	memoryFalling bool   // memory is expected to cross a threshold soon
 	lastGrower    grower // the last workload that was found to exhaust memory

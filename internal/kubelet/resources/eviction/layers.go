@@ -17,6 +17,10 @@ import (
 // have a storage limit. If a measurement takes longer, a later round uses its result.
 const limitLayerTimeout = time.Second
 
+// maxLayerWait is how long one episode of disk pressure waits for fresh measurements. Slow walks that are out of
+// step are never fresh together, so the ranking then uses the last known values.
+const maxLayerWait = time.Minute
+
 // layers measures writable layers on request, for a runtime that does not do so by itself.
 type layers interface {
 	// Refresh starts measuring the layers of containers, and waits for at most timeout.
@@ -50,6 +54,23 @@ func (m *Manager) refreshLayers(ctx context.Context, pods []*v1.Pod, timeout tim
 		return time.Since(walkBegan) < staleAfter
 	})
 	return !pending
+}
+
+// mayAwaitLayers reports whether a ranking may still wait for a measurement. The first call of an episode starts the wait.
+func (m *Manager) mayAwaitLayers() bool {
+	if m.layerWaitBegan.IsZero() {
+		m.layerWaitBegan = time.Now()
+	}
+	return time.Since(m.layerWaitBegan) < maxLayerWait
+}
+
+// lastLayer returns the last known usage of a container's layer, however old, or nil.
+func (m *Manager) lastLayer(id string) *stats.FsStats {
+	layer, ok := m.cfg.Layers.Layer(id)
+	if !ok {
+		return nil
+	}
+	return &layer
 }
 
 // freshLayer returns the usage of a container's layer according to Config.Layers, or nil.

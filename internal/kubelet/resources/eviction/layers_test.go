@@ -12,9 +12,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/walks"
@@ -152,6 +154,36 @@ func TestExitedLayersCountUnderPressure(t *testing.T) {
 		})
 		r.write("crasher", 520)
 		if got := r.evictedAfter(time.Minute); got != "crasher" {
+			t.Errorf("evicted %q", got)
+		}
+	})
+}
+
+// staleLayers has the sizes of layers whose last result is always stale, and whose next result is always near.
+type staleLayers map[string]uint64
+
+func (staleLayers) Refresh(context.Context, []string, time.Duration) {}
+
+func (staleLayers) MeasuringSince(string) time.Time { return time.Now() }
+
+func (s staleLayers) Layer(id string) (stats.FsStats, bool) {
+	return stats.FsStats{Time: metav1.NewTime(time.Now().Add(-staleAfter)), UsedBytes: new(s[id]), InodesUsed: new(uint64(1))}, true
+}
+
+func TestWaitForLayersIsLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(subjectOf("large", layer(10, 1)), subjectOf("small", layer(100, 1)))
+		r := &lazyRuntime{host: h}
+		start(t, h, hard("imagefs.available", "100"), singleNode, func(c *Config) {
+			c.Runtime, c.Layers = r, staleLayers{"large": 850, "small": 100}
+			c.RunningContainers = func(uid types.UID) []string { return []string{string(uid)} }
+		})
+		r.evictedAfter(time.Hour + time.Second)
+		r.write("large", 850)
+		if got := r.evictedAfter(maxLayerWait / 2); got != "" {
+			t.Fatalf("evicted %q without waiting", got)
+		}
+		if got := r.evictedAfter(maxLayerWait); got != "large" {
 			t.Errorf("evicted %q", got)
 		}
 	})

@@ -38,7 +38,7 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 
 	layerLimited := slices.DeleteFunc(slices.Clone(limited), limitsOnlyVolumes)
 	m.refreshLayers(ctx, layerLimited, limitLayerTimeout)
-	containers, err := m.containers(ctx)
+	containers, err := m.containers(ctx, m.freshLayer)
 	m.logChange("containers", err)
 	m.refresh(ctx, limited, time.Time{})
 

@@ -38,11 +38,11 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 	all := map[types.UID]podUsage{}
 	_, containsLayers := l.contains(s)
 	needsLayers := s.isDisk() && containsLayers
-	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) {
+	if needsLayers && !m.refreshLayers(ctx, pods, m.cfg.Timeout) && m.mayAwaitLayers() {
 		return nil // a layer is still being measured, and without it the wrong pod might rank first
 	}
 
-	containers, err := m.containers(ctx)
+	containers, err := m.containers(ctx, m.lastLayer)
 	m.logChange("containers", err)
 	if err != nil && needsLayers {
 		return nil // the usage of writable layers is unknown
@@ -170,8 +170,9 @@ func stillValid(extra ephemeral.Usage, containers []container, volumes []podvolu
 }
 
 // containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a
-// container that has exited does not count toward limits: the pod cannot free it.
-func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, error) {
+// container that has exited does not count toward limits: the pod cannot free it. If Config.Layers is set,
+// layerOf provides the usage of the layers.
+func (m *Manager) containers(ctx context.Context, layerOf func(id string) *stats.FsStats) (map[types.UID][]container, error) {
 	type response struct {
 		requested time.Time
 		list      []*runtimeapi.ContainerStats
@@ -194,7 +195,7 @@ func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, er
 		}
 		usage := containerStats(c, got.requested)
 		if m.cfg.Layers != nil {
-			usage.Rootfs = m.freshLayer(id)
+			usage.Rootfs = layerOf(id)
 		}
 		all[uid] = append(all[uid], container{id, usage})
 	}

@@ -34,6 +34,9 @@ func (m *Manager) round(ctx context.Context) []evicted {
 		return nil
 	}
 
+	if !slices.ContainsFunc(act, func(i int) bool { return m.cfg.Policy.thresholds[i].signal.isDisk() }) {
+		m.layerWaitBegan = time.Time{}
+	}
 	m.crossingAt = m.cfg.Policy.nextCrossing(m.lastSeen, seen)
 	if !m.crossingAt.IsZero() {
 		m.refreshLayers(ctx, m.running(), 0) // start measuring, but do not wait
