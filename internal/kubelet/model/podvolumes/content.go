@@ -90,7 +90,7 @@ func (r resolver) files(ctx context.Context) (_ map[string]atomicdir.File, neste
 	if err != nil {
 		return nil, nil, err
 	}
-	r.shared.used = c.used // A volume that fails uses nothing, so that the later volumes are still updated.
+	r.shared.used = c.used // A volume that fails keeps its old files but is not charged, so that the later volumes are still updated.
 	return c.files, nested, nil
 }
 
