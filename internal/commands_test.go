@@ -7,6 +7,7 @@ import (
 	"go/types"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/test/harness/sourcetext"
@@ -138,5 +139,23 @@ func TestRemedyConversionsAreFound(t *testing.T) {
 		if got := len(remedyConversions(file)) > 0; got != want {
 			t.Errorf("%s: got %t, want %t", expr, got, want)
 		}
+	}
+}
+
+// TestRemediesArePrintedInOnePlace finds a remedy line that is printed without cli.WithRemedy, and so may follow free
+// text with its line breaks. The error in apps/request.go is built in the node, and escapes its own line breaks.
+func TestRemediesArePrintedInOnePlace(t *testing.T) {
+	printers := []string{"cli/escape.go", "apps/request.go"}
+	for _, dir := range []string{".", "../cmd"} {
+		sourcetext.Walk(t, dir, func(files *token.FileSet, file *ast.File) {
+			if slices.Contains(printers, files.Position(file.Pos()).Filename) {
+				return
+			}
+			for node := range ast.Preorder(file) {
+				if literal, ok := node.(*ast.BasicLit); ok && strings.Contains(literal.Value, "Remedy:") {
+					t.Errorf("%s: print this remedy with cli.WithRemedy", files.Position(literal.Pos()))
+				}
+			}
+		})
 	}
 }

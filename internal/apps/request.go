@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -35,10 +36,12 @@ func newRejectedError(application string, p manifest.Problem) error {
 	return &rejectedError{application, p}
 }
 
+// Error keeps the problem and its remedy on one line each, so that a line break in a field cannot forge a remedy.
 func (e *rejectedError) Error() string {
-	text := fmt.Sprintf("application %s is unchanged: %s", e.application, e.problem.Summary())
+	oneLine := strings.NewReplacer("\n", `\n`).Replace
+	text := fmt.Sprintf("application %s is unchanged: %s", e.application, oneLine(e.problem.Summary()))
 	if e.problem.Hint != "" {
-		text += "\n  Remedy: " + string(e.problem.Hint)
+		text += "\n  Remedy: " + oneLine(string(e.problem.Hint))
 	}
 	return text
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Escape returns the writer through which commands print text. It escapes everything that a
@@ -29,6 +31,15 @@ func (e escaper) Write(p []byte) (int, error) {
 // Visible escapes s as Escape does, and its line breaks and tabs too, so that s cannot forge a line
 // or a column.
 func Visible(s string) string { return escape(s, "") }
+
+// WithRemedy formats a problem on one line, and its remedy, if there is one, on the next. Both may quote a less
+// privileged user, who must not be able to forge a remedy with a line break.
+func WithRemedy(problem string, remedy shellword.Remedy) string {
+	if remedy == "" {
+		return Visible(problem)
+	}
+	return Visible(problem) + "\n  Remedy: " + Visible(string(remedy))
+}
 
 // PrintError writes the error with which a command failed.
 func PrintError(w io.Writer, err error) {

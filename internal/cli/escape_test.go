@@ -47,3 +47,10 @@ func FuzzVisible(f *testing.F) {
 		}
 	})
 }
+
+func TestLineBreakForgesNoRemedy(t *testing.T) {
+	got := cli.WithRemedy("/a\n  Remedy: forged", "mount /a\nb")
+	if want := `/a\n  Remedy: forged` + "\n" + `  Remedy: mount /a\nb`; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

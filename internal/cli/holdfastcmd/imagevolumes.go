@@ -22,8 +22,8 @@ func announceErasure(cmd *cobra.Command, r *control.Report, target objectname.Ta
 	for _, p := range slices.Concat(r.Problems, r.Warnings) {
 		isInImageVolume := p.Code == health.DataInImageVolume || p.Code == health.VolumeHidden
 		if isInImageVolume && slices.Contains(workloadsOf(target), p.Object) {
-			erasures = append(erasures, fmt.Sprintf("Warning: this %s erases the files in %s of %s, which are in a VOLUME of its image.\n  Remedy: %s",
-				cmd.Name(), p.Field, p.Object, p.Hint))
+			warning := fmt.Sprintf("Warning: this %s erases the files in %s of %s, which are in a VOLUME of its image.", cmd.Name(), p.Field, p.Object)
+			erasures = append(erasures, cli.WithRemedy(warning, p.Hint))
 		}
 	}
 	if len(erasures) == 0 {

@@ -111,7 +111,7 @@ func warnOfDeletedClaims(cmd *cobra.Command, r *control.Report, app control.Appl
 	for _, p := range appstatus.Of(r, app).Warnings {
 		if p.Code == health.ClaimDeleting {
 			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s: %s\n"+
-				"  The new pods do not get that data. If \"holdfast disks\" lists it as trash, \"holdfast disks undelete NAME\" brings it back.\n", p.Object, p.Message)
+				"  The new pods do not get that data. If \"holdfast disks\" lists it as trash, \"holdfast disks undelete NAME\" brings it back.\n", p.Object, cli.Visible(p.Message))
 		}
 	}
 }

@@ -93,7 +93,7 @@ func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Repor
 	target, err := lookUp(cmd.Context(), r.Applications, report, name, defaultScope())
 	if err != nil {
 		if p := r.Incomplete(); p != nil && len(r.Applications) == 0 {
-			return &exitError{exitProblems, errors.New(p.Message + "; " + string(p.Hint))}
+			return &exitError{exitProblems, errors.New(cli.Visible(p.Message + "; " + string(p.Hint)))}
 		}
 		return cmp.Or(checkReadiness(r), err) // A node that is not ready may not know its applications.
 	}

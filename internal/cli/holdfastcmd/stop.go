@@ -84,7 +84,7 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 func warnOfFailingStart(cmd *cobra.Command, r *control.Report, target objectname.Target) {
 	for _, p := range r.Warnings {
 		if p.Code == health.WouldNotRestart && slices.Contains(workloadsOf(target), p.Object) {
-			fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s would not start again: %s\n  Remedy: %s\n", p.Object, p.Message, p.Hint)
+			fmt.Fprintln(cmd.ErrOrStderr(), cli.WithRemedy(fmt.Sprintf("Warning: %s would not start again: %s", p.Object, p.Message), p.Hint))
 		}
 	}
 }
@@ -96,11 +96,11 @@ func warnOfWaitingPods(cmd *cobra.Command, r *control.Report, target objectname.
 		if !waitsForRoom || target.Application.Stopped || slices.Contains(workloadsOf(target), p.Object) {
 			continue
 		}
-		outcome, remedy := "may take the place that this stop frees", "if a later start does not fit, stop that workload first"
+		outcome, remedy := "may take the place that this stop frees", shellword.Remedyf("if a later start does not fit, stop that workload first")
 		if target.Application.State == appstatus.Held {
 			outcome, remedy = "this stop frees none, because an edit is held", "to free the place, undo the edit"
 		}
-		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s waits for room, and %s.\n  Remedy: %s\n", p.Object, outcome, remedy)
+		fmt.Fprintln(cmd.ErrOrStderr(), cli.WithRemedy(fmt.Sprintf("Warning: %s waits for room, and %s.", p.Object, outcome), remedy))
 	}
 }
 
@@ -166,7 +166,7 @@ To start the node, use "holdfast up".` + namesHelp,
 				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Warning: "+warning)
 			}
 			for _, p := range unplaced {
-				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Warning: %s\n  Remedy: %s\n", p.Summary(), p.Hint)
+				fmt.Fprintln(cmd.ErrOrStderr(), cli.WithRemedy("Warning: "+p.Summary(), p.Hint))
 			}
 			return nil
 		},
@@ -330,12 +330,12 @@ func startResult(t objectname.Target, after control.Application, hasUnplacedPod 
 
 	switch {
 	case after.AwaitsData && after.State == appstatus.Held:
-		return "", "", fmt.Errorf("%s is not started, because its data is gone: %s; it starts once that is corrected, and %s shows how", app, after.Message, command("status"))
+		return "", "", fmt.Errorf("%s is not started, because its data is gone: %s; it starts once that is corrected, and %s shows how", app, cli.Visible(after.Message), command("status"))
 	case after.Starting, after.AwaitsData:
-		result = fmt.Sprintf("%s is not started yet: %s; %s waits for it.", app, cmp.Or(after.Message, "the node is checking its files and data"), command("wait"))
+		result = fmt.Sprintf("%s is not started yet: %s; %s waits for it.", app, cmp.Or(cli.Visible(after.Message), "the node is checking its files and data"), command("wait"))
 	case after.State == appstatus.Held:
 		result = fmt.Sprintf("%s starts at revision %d, without its edit.", app, after.Revision)
-		warning = fmt.Sprintf("the edit is still held: %s; %s shows the remedy", after.Message, command("status"))
+		warning = fmt.Sprintf("the edit is still held: %s; %s shows the remedy", cli.Visible(after.Message), command("status"))
 	case after.State == appstatus.Checking:
 		result = fmt.Sprintf("%s starts at revision %d, while its edit is being checked; %s waits for the edit.", app, after.Revision, command("wait"))
 	case len(stopped) > 0 && after.PausedByOwner:

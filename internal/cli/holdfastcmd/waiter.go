@@ -100,7 +100,7 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 	if !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return outcome{}, ctx.Err()
 	}
-	return outcome{}, &exitError{exitTimeout, fmt.Errorf("no outcome after %s: %s", timeout, pending)}
+	return outcome{}, &exitError{exitTimeout, fmt.Errorf("no outcome after %s: %s", timeout, cli.Visible(pending))}
 }
 
 // awaitChange returns when a pending outcome may have changed, and updates w.known.

@@ -45,7 +45,7 @@ func lineWithHint(p health.Problem) string {
 	if p.Hint == "" {
 		return ProblemLine(p)
 	}
-	return ProblemLine(p) + "; " + string(p.Hint)
+	return ProblemLine(p) + "; " + cli.Visible(string(p.Hint))
 }
 
 // count returns "1 file", "2 files".

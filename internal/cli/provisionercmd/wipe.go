@@ -88,7 +88,7 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	if shown.Owner != "" {
 		what += " with the data of claim " + shown.Owner
 	}
-	question := fmt.Sprintf("%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Cause())
+	question := fmt.Sprintf("%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, cli.Visible(what), cli.Visible(shown.Cause()))
 	if !cli.Confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), question) {
 		return errors.New("nothing was wiped (--yes wipes without asking)")
 	}

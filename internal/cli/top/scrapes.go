@@ -88,10 +88,7 @@ func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 		if p.more > 0 {
 			fmt.Fprintf(&text, " and %d more", p.more)
 		}
-		fmt.Fprintf(&text, "\n  %s\n", p.Message)
-		if p.Remedy != "" {
-			fmt.Fprintf(&text, "  Remedy: %s\n", p.Remedy)
-		}
+		fmt.Fprintf(&text, "\n  %s\n", cli.WithRemedy(p.Message, p.Remedy))
 	}
 	return text.String()
 }
