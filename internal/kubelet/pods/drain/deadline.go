@@ -2,7 +2,6 @@ package drain
 
 import (
 	"context"
-	"math"
 	"time"
 )
 
@@ -10,17 +9,18 @@ import (
 // that remain, and stopping the sandboxes and the runtime.
 const maxCleanup = 10 * time.Second
 
-// unlimited is the time for a stop that has no deadline.
-const unlimited = time.Duration(math.MaxInt64)
+// maxGracePeriod limits each grace period in a stop that has no deadline. The API has stopped by then,
+// so an administrator cannot delete a pod that delays the stop.
+const maxGracePeriod = time.Hour
 
-// timeLeft returns the time that the deadline of ctx leaves for grace periods.
-func timeLeft(ctx context.Context) time.Duration {
+// graceLimit returns the longest grace period that a pod of the next group may use. periods is as for [share].
+func graceLimit(ctx context.Context, periods []time.Duration) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return unlimited
+		return maxGracePeriod
 	}
 	left := max(time.Until(deadline), 0)
-	return left - min(left/4, maxCleanup)
+	return share(left-min(left/4, maxCleanup), periods)
 }
 
 // share returns how much of the time left the next group may use. periods has the longest grace period of that group,

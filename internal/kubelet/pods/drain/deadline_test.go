@@ -31,7 +31,7 @@ func TestShare(t *testing.T) {
 					ctx, cancel = context.WithTimeout(ctx, c.timeout)
 					defer cancel()
 				}
-				if got := min(c.periods[0], share(timeLeft(ctx), c.periods)); got != c.want {
+				if got := min(c.periods[0], graceLimit(ctx, c.periods)); got != c.want {
 					t.Errorf("got %v, want %v", got, c.want)
 				}
 			})

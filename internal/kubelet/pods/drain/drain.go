@@ -62,7 +62,8 @@ type Drainer struct {
 
 // Stop stops every pod, group by group, and reports each group to progress. As in upstream's node
 // shutdown, lower priorities stop first; a static pod also stops before its dependencies. If ctx has a
-// deadline, Stop shortens the grace periods that do not fit. It continues after a failure and returns all errors.
+// deadline, Stop shortens the grace periods that do not fit; otherwise it limits each to one hour.
+// It continues after a failure and returns all errors.
 func (d Drainer) Stop(ctx context.Context, progress func(string)) error {
 	pods, err := d.Runtime.Pods(ctx)
 	if err != nil {
@@ -79,7 +80,12 @@ func (d Drainer) Stop(ctx context.Context, progress func(string)) error {
 	var errs []error
 	for i, group := range groups {
 		progress("stopping " + describe(group))
-		limit := share(timeLeft(ctx), periods[i:])
+		limit := graceLimit(ctx, periods[i:])
+		for _, pod := range group {
+			if grace := min(gracePeriod(d.spec(pod.UID)), limit); grace > defaultGracePeriod {
+				progress(fmt.Sprintf("waiting up to %v for pod %s/%s", grace.Truncate(time.Second), pod.Namespace, pod.Name))
+			}
+		}
 		errs = append(errs, d.stopGroup(ctx, group, limit, progress))
 	}
 	errs = append(errs, d.stopDeadSandboxes(ctx, pods))

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -87,6 +88,70 @@ func TestStopOrder(t *testing.T) {
 	}
 	if stopper.overlap.Load() {
 		t.Error("a group started to stop before the previous one had finished")
+	}
+}
+
+// A onePodNode is a runtime with one running pod, and a syncer that records that pod's grace period.
+type onePodNode struct {
+	runtime
+
+	grace time.Duration
+}
+
+func (*onePodNode) Pods(context.Context) ([]observed.Pod, error) {
+	return []observed.Pod{{UID: "db", Namespace: "default", Name: "db", Containers: []observed.Container{{State: observed.Running}}}}, nil
+}
+
+func (n *onePodNode) Inspect(context.Context, types.UID) (*observed.Status, error) {
+	status := &observed.Status{Containers: make([]observed.ContainerStatus, 1)}
+	status.Containers[0].Grace = new(n.grace)
+	return status, nil
+}
+
+func (n *onePodNode) SyncTerminating(_ context.Context, _ *v1.Pod, _ *observed.Status, grace *int64) error {
+	n.grace = time.Duration(*grace) * time.Second
+	return nil
+}
+
+func (n *onePodNode) stopOrphan(_ context.Context, status *observed.Status) error {
+	n.grace = *status.Containers[0].Grace
+	return nil
+}
+
+func TestStopWithoutDeadlineLimitsGracePeriod(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, c := range []struct {
+		name        string
+		orphan      bool
+		grace, want time.Duration
+	}{
+		{"half an hour", false, 30 * time.Minute, 30 * time.Minute},
+		{"a year", false, year, time.Hour},
+		{"a year without a spec", true, year, time.Hour},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			node := &onePodNode{grace: c.grace}
+			d := Drainer{Runtime: node, Syncer: node, StopOrphan: node.stopOrphan, Mark: func(*observed.Status) error { return nil }}
+			wantLines := []string{"stopping pod default/db"}
+			if !c.orphan {
+				d.Desired = []*v1.Pod{{
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db", UID: "db"},
+					Spec:       v1.PodSpec{TerminationGracePeriodSeconds: new(int64(c.grace.Seconds()))},
+				}}
+				wantLines = append(wantLines, "waiting up to "+c.want.String()+" for pod default/db")
+			}
+
+			var lines []string
+			if err := d.Stop(t.Context(), func(line string) { lines = append(lines, line) }); err != nil {
+				t.Fatal(err)
+			}
+			if node.grace != c.want {
+				t.Errorf("got a grace period of %v, want %v", node.grace, c.want)
+			}
+			if !slices.Equal(lines, wantLines) {
+				t.Errorf("got progress %q, want %q", lines, wantLines)
+			}
+		})
 	}
 }
 
