@@ -100,6 +100,9 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		custom("HoldfastEntryLimit", func() (admission.Interface, error) {
 			return &entryLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
 		}),
+		custom("HoldfastEventLimit", func() (admission.Interface, error) {
+			return &eventLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
+		}),
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
 		{validatingwebhook.PluginName, validatingwebhook.Register, "validatingwebhookconfigurations.admissionregistration.k8s.io"},
 		{resourcequota.PluginName, resourcequota.Register, "resourcequotas"},

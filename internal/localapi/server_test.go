@@ -139,6 +139,7 @@ func TestAPI(t *testing.T) {
 		{"mirror pods", testMirrorPods},
 		{"helm revisions", testHelmRevisions},
 		{"entry limit", testEntryLimit},
+		{"event limit", testEventLimit},
 		{"privileged", testPrivileged},
 		{"binding", testBinding},
 		{"runtime classes", testRuntimeClasses},
