@@ -72,9 +72,6 @@ func Obstacles(ctx context.Context, n Node, pods []*v1.Pod) map[types.UID][]Obst
 	rejections := n.rejections(pods)
 	obstacles := map[types.UID][]Obstacle{}
 	for _, pod := range pods {
-		if ctx.Err() != nil {
-			break
-		}
 		obstacles[pod.UID] = slices.Concat(
 			n.missingObjects(pod),
 			n.missingAccount(pod),
@@ -95,9 +92,6 @@ func Problems(ctx context.Context, n Node, pods []*v1.Pod) []health.Problem {
 	obstacles := Obstacles(ctx, n, pods)
 	var problems []health.Problem
 	for _, pod := range pods {
-		if ctx.Err() != nil {
-			break
-		}
 		problems = append(problems, n.exposedVolumes(ctx, pod)...)
 		if !startsAgain(pod) {
 			continue

@@ -61,8 +61,9 @@ func TestEvaluationStopsWithContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	n := testNode(t, "")
-	if got := Obstacles(ctx, n, []*v1.Pod{pod}); len(got) > 0 {
-		t.Errorf("evaluated a pod: %v", got)
+	lacking := runningPod(t, "", "envFrom: [{secretRef: {name: gone}}]", "")
+	if got := Problems(ctx, n, []*v1.Pod{lacking}); len(got) != 1 {
+		t.Errorf("got %v, want the warning that needs no expansion", got)
 	}
 	if got := n.emptyVariables(ctx, pod); len(got) > 0 {
 		t.Errorf("evaluated a container: %v", got)
