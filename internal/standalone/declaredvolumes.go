@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -18,10 +19,11 @@ const notableData = 64 << 10
 
 // declaredVolumeProblems reports the data that containers write to the VOLUME directories of their images.
 func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod) (problems []health.Problem) {
+	owners := sync.OnceValue(objects.Owners)
 	for _, pod := range pods {
 		for _, volume := range n.kubelet.DeclaredVolumes(pod.UID) {
 			if p, ok := declaredVolumeProblem(pod, volume); ok {
-				p.Object = objects.Owners().OfPod(pod)
+				p.Object = owners().OfPod(pod)
 				problems = append(problems, p)
 			}
 		}
