@@ -28,6 +28,8 @@ type replacement struct {
 	doc      manifest.Document
 	replicas int32
 	old      []*v1.Pod
+	// staying are the pods among old that keep their places until new pods are ready.
+	staying []*v1.Pod
 	// required is the number of new pods that must start, because serving pods are stopped first. It may be 0.
 	required int32
 	// surges is set if a new pod must start while the serving pods still run. Those are among old, or they belong
@@ -136,7 +138,7 @@ func (r *run) replacements() []*replacement {
 			if r.servingPods(d.Key) > 0 {
 				removedServing = append(removedServing, d)
 			}
-		case r.snapshot.HasReadyPod(d.Key) && !r.History.Restores: // a rollback keeps no removed object
+		case len(r.stayingPods(d.Key)) > 0 && !r.History.Restores: // a rollback keeps no removed object
 			staying = append(staying, d)
 		}
 	}
@@ -179,7 +181,7 @@ func (r *run) replacements() []*replacement {
 
 // replacementOf returns the replacement of a workload. rollsOut is false if only its number of replicas changes.
 func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) *replacement {
-	next := &replacement{doc: d, replicas: replicas, old: r.snapshot.PodsOf(d.Key)}
+	next := &replacement{doc: d, replicas: replicas, old: r.snapshot.PodsOf(d.Key), staying: r.stayingPods(d.Key)}
 	if !r.snapshot.WouldRun(d) {
 		next.replicas = 0
 	}
@@ -189,9 +191,10 @@ func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) 
 		next.required = min(next.replicas, r.servingPods(d.Key))
 	case !rollout.HasManualUpdates(d.Object):
 		// If only pods of an earlier template serve, the edit may return to it, and then needs no new pod. With more
-		// ready pods than replicas, the controller removes some first.
+		// serving pods than replicas, the controller removes some first.
 		_, current := r.snapshot.Current(d.Key)
-		next.surges = rollout.CountReady(current) > 0 && rollout.CountReady(next.old) <= next.replicas
+		isCurrent := func(pod *v1.Pod) bool { return slices.Contains(current, pod) }
+		next.surges = slices.ContainsFunc(next.staying, isCurrent) && next.countStaying() <= next.replicas
 	}
 	return next
 }
@@ -200,10 +203,16 @@ func (r *run) replacementOf(d manifest.Document, replicas int32, rollsOut bool) 
 // a restart, a stop or a reboot would release a held edit.
 func (r *run) servingPods(key manifest.Key) int32 {
 	ready := rollout.CountReady(r.snapshot.PodsOf(key))
-	if old, existed := rollout.Find(r.Before, key); existed && r.Works && !r.Restart && rollout.ReplicasOf(old) > 0 {
+	if r.isMeantToServe(key) {
 		return max(ready, 1)
 	}
 	return ready
+}
+
+// isMeantToServe reports whether a workload has replicas in a revision that works, and that the edit replaces.
+func (r *run) isMeantToServe(key manifest.Key) bool {
+	old, existed := rollout.Find(r.Before, key)
+	return existed && r.Works && !r.Restart && rollout.ReplicasOf(old) > 0
 }
 
 // IsRenamed reports whether an added workload continues a removed one, because it has its name or one of its images.

@@ -8,6 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
+	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
@@ -34,6 +36,34 @@ func (r *run) checkSurges(objects binder.Objects, all []*replacement) {
 	}
 }
 
+// stayingPods returns the pods of a workload that a rolling update keeps until new pods are ready. Those are its ready
+// pods and, in a revision that works, the pods that are starting on the node, as all are after a reboot. A starting pod
+// does not count in a rollback or in an unfinished rollout, because it may never become ready.
+func (r *run) stayingPods(key manifest.Key) []*v1.Pod {
+	_, current := r.snapshot.Current(key)
+	bound := slices.DeleteFunc(slices.Clone(r.snapshot.PodsOf(key)), func(pod *v1.Pod) bool {
+		return pod.Spec.NodeName == "" || !kubeworkload.IsActive(pod)
+	})
+	isRollingOut := slices.ContainsFunc(bound, func(pod *v1.Pod) bool { return !slices.Contains(current, pod) })
+	countsStarting := r.isMeantToServe(key) && !r.History.Restores && !isRollingOut
+	return slices.DeleteFunc(bound, func(pod *v1.Pod) bool {
+		isReady := rollout.CountReady([]*v1.Pod{pod}) > 0
+		return !isReady && (!countsStarting || isFailing(pod))
+	})
+}
+
+// isFailing reports whether a container of a pod cannot start or has crashed, even if that container runs again.
+func isFailing(pod *v1.Pod) bool {
+	return slices.ContainsFunc(slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses), func(s v1.ContainerStatus) bool {
+		if s.State.Running != nil {
+			s.State = s.LastTerminationState
+		}
+		return diagnosis.Container(&s).Kind != diagnosis.None
+	})
+}
+
+func (next *replacement) countStaying() int32 { return int32(len(next.staying)) }
+
 // placeSurges plays a rollout, and returns why the first new pod of some replacements finds no place. Workloads that
 // surge take turns: each frees the place of its old pods for the next.
 func placeSurges(node *binder.Preview, all []*replacement) map[*replacement]*binder.Misfit {
@@ -43,8 +73,8 @@ func placeSurges(node *binder.Preview, all []*replacement) map[*replacement]*bin
 			node.Remove(next.old)
 			continue
 		}
-		// The controller removes the old pods that are not ready.
-		node.Remove(slices.DeleteFunc(slices.Clone(next.old), func(pod *v1.Pod) bool { return rollout.CountReady([]*v1.Pod{pod}) > 0 }))
+		// The controller removes the old pods that do not serve.
+		node.Remove(slices.DeleteFunc(slices.Clone(next.old), func(pod *v1.Pod) bool { return slices.Contains(next.staying, pod) }))
 		if next.pod != nil {
 			waiting = append(waiting, next)
 		}
@@ -53,7 +83,7 @@ func placeSurges(node *binder.Preview, all []*replacement) map[*replacement]*bin
 	// The other workloads keep the places that they have. Their additional pods may come too late to take any.
 	for _, next := range all {
 		if !next.surges && next.pod != nil {
-			next.place(node, 0, min(next.replicas, max(next.required, rollout.CountReady(next.old))))
+			next.place(node, 0, min(next.replicas, max(next.required, next.countStaying())))
 		}
 	}
 
@@ -65,7 +95,7 @@ func placeSurges(node *binder.Preview, all []*replacement) map[*replacement]*bin
 				return false
 			}
 			node.Remove(next.old)
-			next.place(node, 1, rollout.CountReady(next.old))
+			next.place(node, 1, next.countStaying())
 			return true
 		})
 	}

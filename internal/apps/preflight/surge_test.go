@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 func TestCheckSurges(t *testing.T) {
@@ -64,6 +66,50 @@ func TestCheckSurges(t *testing.T) {
 				tc.prepare(n)
 			}
 			n.wantHold(t, Request{Edit: e}, tc.want)
+		})
+	}
+}
+
+func TestCheckSurgesWithoutReadyPod(t *testing.T) {
+	large := web("app:1", "resources: {limits: {cpu: 1200m}}", "")
+	ended := func(why string) v1.ContainerState {
+		return v1.ContainerState{Terminated: &v1.ContainerStateTerminated{Reason: why, ExitCode: 137}}
+	}
+	running := v1.ContainerState{Running: &v1.ContainerStateRunning{}}
+	backoff := v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason.CrashLoopBackOff}}
+	const held = "web: would not fit next to it: "
+
+	for name, tc := range map[string]struct {
+		state, last v1.ContainerState
+		prepare     func(*testNode, *Request)
+		want        string
+	}{
+		"after a shutdown":  {state: ended(reason.Interrupted), want: held},
+		"it runs again":     {state: running, last: ended(reason.Interrupted), want: held},
+		"it has crashed":    {state: ended("Error")},
+		"a crash loop":      {state: backoff, last: ended("Error")},
+		"between crashes":   {state: running, last: ended("Error")},
+		"a failed revision": {prepare: func(_ *testNode, r *Request) { r.Works = false }},
+		"a rollback":        {prepare: func(_ *testNode, r *Request) { r.History.Restores = true }},
+		"after a stop":      {prepare: func(n *testNode, _ *Request) { n.pods = nil }},
+		"the pod has ended": {prepare: func(n *testNode, _ *Request) { n.pods[0].Status.Phase = v1.PodFailed }},
+		"the pod is unbound": {prepare: func(n *testNode, r *Request) {
+			n.pods[0].Spec.NodeName = ""
+			r.After = parse(t, strings.Replace(large, "1200m", "3", 1))
+		}},
+		"a rename": {want: "www: would not fit next to it", prepare: func(_ *testNode, r *Request) {
+			r.After = parse(t, strings.ReplaceAll(large, "web", "www"))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := edit(t, large, strings.Replace(large, "app:1", "app:2", 1))
+			r.Works = true
+			n := servingNode(r.Before...)
+			n.pods[0].Status = v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{State: tc.state, LastTerminationState: tc.last}}}
+			if tc.prepare != nil {
+				tc.prepare(n, &r)
+			}
+			n.wantHold(t, r, tc.want)
 		})
 	}
 }
