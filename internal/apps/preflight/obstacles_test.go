@@ -66,7 +66,7 @@ func TestTwoApplicationsRenameAKeyTogether(t *testing.T) {
 	for pendingKey, want := range map[string]string{"new": "", "old": `settings: has no key "old"`} {
 		r := edit(t, settings("old: v"), settings("new: v"))
 		r.RestartOnChange = true
-		r.Edit.Others = user(pendingKey)
+		r.Others = user(pendingKey)
 		servingNode(slices.Concat(r.Before, user("old"))...).wantHold(t, r, want)
 	}
 }
