@@ -21,6 +21,7 @@ const reviewInterval = time.Minute
 // historyOf returns what the record of an application says about its data.
 func historyOf(name string, r *revision.Record) datacheck.History {
 	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed, Stopped: r.StoppedData, Down: r.DownWorkloads}
+	h.Visible, h.Emptied = visibleData(r), r.EmptiedData
 	h.NeverWorked = h.HasFailed && r.Fallback == nil
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind
@@ -108,6 +109,10 @@ func (a *application) leftBehindProblems() []health.Problem {
 		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(),
 			"if that is a mistake, save what the pods have written since, and undo the edit; "+
 				"otherwise nothing is needed, and this warning ends once the edit has worked for a day")
+		if l.Moved && slices.ContainsFunc(a.EmptiedData, func(emptied datacheck.LeftBehind) bool { return emptied.Data == l.Data }) {
+			p.Hint = "that directory has only what the pods have written since it was emptied; save that if you need it; " +
+				"this warning ends once the edit has worked for a day"
+		}
 		if at.Key != l.Workload && !helmchart.IsChart(at) {
 			p = a.withoutDocument(p)
 			p.File = "" // after a rename, the workload has been in none of the present files

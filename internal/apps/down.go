@@ -93,7 +93,7 @@ func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
 	for _, key := range a.runningWorkloads() {
 		d, _ := rollout.Find(a.objects, key)
 		if data := stop.DataOf(ctx, d); len(data) > 0 {
-			addStoppedData(a.Record, data)
+			addStoppedData(a.Record, data, stop.Visible(ctx, data))
 			a.DownWorkloads = append(without(a.DownWorkloads, key), key)
 		}
 	}

@@ -239,6 +239,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		}
 	case a.Trial.FailedBefore():
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or update the image if that is the cause", obstacle)
+	case a.back == nil && a.movedFromFallback() != "": // which would hold a rollback and an undo
+		p.Hint = shellword.Remedyf("it is not rolled back, because the last good version cannot be restored: its data has been moved out of %s; "+
+			"correct the file, and keep its present volumes", a.movedFromFallback())
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {

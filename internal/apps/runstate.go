@@ -77,7 +77,7 @@ func (a *application) setRun(next runState) {
 		a.DownWorkloads = nil
 	}
 	if next == following {
-		a.StoppedData, a.MissedData, a.StoppedBoot = nil, nil, ""
+		a.StoppedData, a.VisibleData, a.MissedData, a.StoppedBoot = nil, nil, nil, ""
 		a.observeSoon()
 	}
 }

@@ -191,6 +191,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		a.RejectImages(a.Active, &p.to)
 	}
 	c.noteReconfigurations(ctx, a, p)
+	a.noteMovedAway(a.forward.result.Data.MovedAway)
 	a.Apply(&p.to, trial, time.Now())
 	if a.forward.change == revision.Edited {
 		a.noteRenamed()

@@ -94,9 +94,9 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 		defer close(attempt.ended)
 		defer cancel(nil)
 
-		data, err := c.stopWorkloads(ctx, objects)
+		data, visible, err := c.stopWorkloads(ctx, objects)
 		if err == nil {
-			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only, data) })
+			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only, data, visible) })
 		}
 		switch {
 		case err == nil:
@@ -110,7 +110,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 }
 
 // finishStop records that the workloads of a stop are gone, and where they have data.
-func (c *Controller) finishStop(a *application, only manifest.Key, data []poddata.Location) error {
+func (c *Controller) finishStop(a *application, only manifest.Key, data, visible []poddata.Location) error {
 	isWhole := only == manifest.Key{}
 	a.revived = without(a.revived, only)
 	next := paused
@@ -128,7 +128,7 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data []poddat
 		}
 		// The stop includes the workloads of the fallback, whose data the active revision may not use.
 		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
-		addStoppedData(r, data)
+		addStoppedData(r, data, visible)
 		r.EmptiedData = slices.DeleteFunc(slices.Clone(r.EmptiedData), func(l datacheck.LeftBehind) bool { return isWhole || l.Workload == only })
 	})
 }
@@ -167,11 +167,11 @@ func (a *application) collectStop() {
 
 // stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
 // Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
-// It returns where the workloads have data.
-func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) ([]poddata.Location, error) {
+// It returns where the workloads have data, and where that has visible entries.
+func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) (data, visible []poddata.Location, _ error) {
 	stop, err := c.cfg.Checks.Data.PrepareStop(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	workloads := sets.New[manifest.Key]()
@@ -191,8 +191,9 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 		})
 	}
 	if err := stops.Wait(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	// Some programs write their first file when they stop.
-	return stop.DataOf(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) })...), nil
+	data = stop.DataOf(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) })...)
+	return data, stop.Visible(ctx, data), nil
 }

@@ -60,11 +60,11 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 
 	result := make(chan []datacheck.Gone, 1) // buffered, because an abandoned attempt has no receiver
 	s.running = result
-	name, data, isGuarded := a.name, a.StoppedData, c.guardedData(a)
+	name, data, visible, isGuarded := a.name, a.StoppedData, visibleData(a.Record), c.guardedData(a)
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(result)
-		if gone, err := c.cfg.Checks.Data.Gone(ctx, data); err == nil {
+		if gone, err := c.cfg.Checks.Data.Gone(ctx, data, visible...); err == nil {
 			for i := range gone {
 				gone[i].Guarded = isGuarded(ctx, gone[i].Data)
 			}
@@ -77,16 +77,16 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 
 // withGoneData is [Controller.with] for a command that needs to know which data is gone.
 func (c *Controller) withGoneData(ctx context.Context, name string, f func(context.Context, *application, []datacheck.Gone) error) error {
-	var data []poddata.Location
+	var data, visible []poddata.Location
 	err := c.with(ctx, name, func(_ context.Context, a *application) error {
-		data = a.StoppedData
+		data, visible = a.StoppedData, visibleData(a.Record)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	gone, err := c.cfg.Checks.Data.Gone(ctx, data)
+	gone, err := c.cfg.Checks.Data.Gone(ctx, data, visible...)
 	if err != nil {
 		return fmt.Errorf("check the data of application %s: %w", name, err)
 	}
@@ -104,11 +104,38 @@ func (a *application) missingData(gone []datacheck.Gone, f revision.Facts) []dat
 	})
 }
 
-// addStoppedData records where a stop has found data.
-func addStoppedData(r *revision.Record, data []poddata.Location) {
+// addStoppedData records where a stop has found data, and where that has visible entries.
+func addStoppedData(r *revision.Record, data, visible []poddata.Location) {
+	// A second stop without a start must not take the dotfiles that a move has left for the data.
+	earlier, found := sets.New(visibleData(r)...), sets.New(data...)
+	data = sets.List(found.Difference(earlier.Difference(sets.New(visible...))))
+	r.VisibleData = sets.List(earlier.Insert(visible...))
 	r.StoppedData = sets.List(sets.New(r.StoppedData...).Insert(data...))
 	r.MissedData = sets.List(sets.New(r.MissedData...).Delete(data...))
 	r.StoppedBoot = datacheck.BootID()
+}
+
+// visibleData returns [revision.Record.VisibleData] without its outdated entries.
+func visibleData(r *revision.Record) []poddata.Location {
+	return slices.DeleteFunc(slices.Clone(r.VisibleData), func(l poddata.Location) bool { return !slices.Contains(r.StoppedData, l) })
+}
+
+// noteMovedAway updates [revision.Record.MovedAway] for a change that is about to be applied.
+func (a *application) noteMovedAway(data []poddata.Location) {
+	if a.Fallback == nil {
+		a.MovedAway = nil
+	}
+	a.MovedAway = sets.List(sets.New(a.MovedAway...).Insert(data...))
+}
+
+// movedFromFallback returns a volume of the last good revision whose files the owner has moved away, or "".
+func (a *application) movedFromFallback() poddata.Location {
+	for _, data := range a.MovedAway {
+		if mounts(a.Fallback.Documents, data) && !mounts(a.objects, data) {
+			return data
+		}
+	}
+	return ""
 }
 
 // noteMissed records the data for which the application is held. It does nothing while the node only waits for an edit,

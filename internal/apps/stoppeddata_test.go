@@ -145,3 +145,68 @@ func TestFailedMoveOffersNoUndoThatIsHeld(t *testing.T) {
 		}
 	}
 }
+
+func TestDotfilesDoNotHideAMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.whileDown("mkdir new; mv data/* new; touch data/.gitkeep")
+		for downs := range 2 {
+			n.write(n.workload("db", "/data}", "/typo}"))
+			time.Sleep(2 * downTimeout)
+			n.write(n.workload("db"))
+			time.Sleep(2 * searchInterval)
+			if !n.holdsPods() {
+				t.Fatalf("after %d downs: got %+v, want it held", downs+1, n.Applications()[0])
+			}
+			n.whileDown("true")
+		}
+	})
+}
+
+func TestSecondStopKeepsMissedData(t *testing.T) {
+	data, r := []poddata.Location{poddata.HostPath("/srv/db")}, &revision.Record{}
+	addStoppedData(r, data, data)
+	r.MissedData = data
+	addStoppedData(r, data, nil)
+	if len(r.MissedData) != 1 || len(visibleData(r)) != 1 {
+		t.Errorf("got %+v, want the data still missed", r)
+	}
+}
+
+func TestEditAfterAStartOnAnEmptiedDirectoryIsAMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.whileDown("mkdir new; mv data/* new")
+		n.write(n.workload("db"))
+		time.Sleep(time.Second)
+		testkit.WriteFile(t, n.dir+"/data/initialized", "empty")
+		n.write(n.workload("db", "/data}", "/new}"))
+		time.Sleep(time.Second)
+		n.stopAgent()
+		if left := n.apps["db"].Active.LeftBehind; len(left) != 1 || !left[0].Moved {
+			t.Errorf("got %+v, want a move", left)
+		}
+		if got := string(n.apps["db"].leftBehindProblems()[0].Hint); strings.Contains(got, "undo") {
+			t.Errorf("got the remedy %q, want no undo", got)
+		}
+		n.startAgent(n.cfg)
+	})
+}
+
+func TestFailedMoveOffersNoRollbackThatIsHeld(t *testing.T) {
+	for script, wantsRollback := range map[string]bool{"mv data new": false, "mkdir new; mv data/* new": false, "cp -a data new": true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startHoldNode(t)
+			n.whileDown(script)
+			n.write(n.workload("db", "/data}", "/new}"))
+			time.Sleep(time.Second)
+			n.stopAgent()
+			a := n.apps["db"]
+			a.Trial.Failure = &rollout.Failure{}
+			if got := string(a.failedProblem("of a risk").Hint); strings.Contains(got, "holdfast rollback") != wantsRollback {
+				t.Errorf("after %q: got %q", script, got)
+			}
+			n.startAgent(n.cfg)
+		})
+	}
+}

@@ -28,7 +28,7 @@
 // # Files
 //
 //	moves.go        which containers no longer have which data; pure
-//	volumes.go      what is in a claim or a directory
+//	volumes.go      what is in a claim or a directory; dotfiles.go: when dotfiles are not data
 //	outdated.go     whether a volume is a copy, and whether that lacks a write
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
@@ -71,6 +71,11 @@ type History struct {
 	// Stopped are the volumes that had files when the application was stopped. If one is empty now and its replacement
 	// has files, the owner has moved them.
 	Stopped []poddata.Location
+	// Visible is the part of Stopped that had visible entries. Such a volume is empty if only dotfiles remain.
+	Visible []poddata.Location
+	// Emptied are the directories that were emptied during a stop, and on which the application has started since. If
+	// the replacement of one has files, the owner had moved them there.
+	Emptied []LeftBehind
 	// Down are the workloads that have not run since "holdfast down". They exist, but write nothing.
 	Down []manifest.Key
 	// LeftBehind are the volumes that recent edits have taken from a workload.
@@ -120,6 +125,8 @@ type Result struct {
 	// that has been emptied since the stop. The owner has moved the data for the edit, so the applied revision must not
 	// start either.
 	Vacated bool
+	// MovedAway are the old volumes whose files are now only in their replacements. A return to them would be held.
+	MovedAway []poddata.Location
 }
 
 // A loss is a path at which a container would certainly start without the data that its image had there.
@@ -150,6 +157,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	if err != nil {
 		return Result{}, err
 	}
+	volumes.hadVisible = slices.Concat(e.Visible, visibleAmong(e.LeftBehind))
 
 	isSame := func(a, b poddata.Location) bool { return volumes.isSame(ctx, a, b) }
 	found := Result{Awaited: e.Awaited}
@@ -182,6 +190,9 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			switched = append(switched, m)
 			m.isMoved, isComplete = volumes.hasArrived(ctx, e, m, isLive)
 		}
+		if len(lost) == 0 && m.isMovedAway(old) {
+			found.MovedAway = append(found.MovedAway, source)
+		}
 		m.isQuiet = old == emptyDir || isComplete
 		if old == absent {
 			found.Vacated = true
@@ -202,6 +213,12 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	}
 	found.LeftBehind = e.leftBehind(left, isSame)
 	return found, nil
+}
+
+// isMovedAway reports whether a move that is not held has left no data in its old volume, whose contents are old.
+func (m move) isMovedAway(old contents) bool {
+	isRenamed := old == absent && len(m.to) == 1 && m.to[0].hasSameImage(m.from) && m.to[0].dataAt(m.path) != ""
+	return isRenamed || (old == emptyDir && m.isMoved)
 }
 
 // lastStarted returns the containers of Before. Where the edit leaves the mount of a workload without replicas as it
@@ -307,6 +324,8 @@ func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bo
 	case s.isAwaited(e, l.target()):
 		// The copy has released the edit.
 		return !isLive, !isLive && s.compare(ctx, l.source(), l.target(), hasEveryWrite)
+	case slices.ContainsFunc(e.Emptied, func(emptied LeftBehind) bool { return emptied.Data == l.source() }):
+		return true, false // the new volume has nothing of what the program has written since its start
 	case s.inspect(ctx, l.source()) == emptyDir:
 		isMoved = slices.Contains(e.Stopped, l.source())
 	default:

@@ -25,6 +25,8 @@ type LeftBehind struct {
 	Moved bool `json:"moved,omitempty"`
 	// Quiet is set if the entry needs no warning: the move has lost no write, or Data has no file.
 	Quiet bool `json:"quiet,omitempty"`
+	// Visible is set if Data was in [History.Visible], so that its dotfiles alone are not the data.
+	Visible bool `json:"visible,omitempty"`
 }
 
 func (l LeftBehind) String() string {
@@ -49,10 +51,11 @@ func (e change) leftBehind(moves []move, isSame func(a, b poddata.Location) bool
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
 	for _, m := range moves {
 		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now(), Moved: m.isMoved, Quiet: m.isQuiet}
+		l.Visible = slices.Contains(e.Visible, l.Data)
 		// A removed container, such as a worker, leaves nothing behind if another has the data.
 		isInUse := len(m.to) == 0 && isMounted(e.After, l.Data)
 		if i := slices.IndexFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }); i >= 0 {
-			all[i].Moved, all[i].Quiet = l.Moved, l.Quiet // the move began while the workload had no replicas
+			all[i].Moved, all[i].Quiet, all[i].Visible = l.Moved, l.Quiet, l.Visible // the move began while the workload had no replicas
 		} else if !isInUse {
 			all = append(all, l)
 		}
@@ -127,6 +130,7 @@ func (c *Checker) Review(ctx context.Context, left []LeftBehind) (remaining []Le
 	if err != nil {
 		return nil, err
 	}
+	volumes.hadVisible = visibleAmong(left)
 	for _, l := range left {
 		found := volumes.inspect(ctx, l.Data)
 		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr

@@ -66,8 +66,9 @@ func (g Gone) String() string {
 	return fmt.Sprint(g.Data, " no longer exists")
 }
 
-// Gone returns those results of [Stop.DataOf] that have no data any more. It may wait for a dead mount.
-func (c *Checker) Gone(ctx context.Context, data []poddata.Location) ([]Gone, error) {
+// Gone returns those results of [Stop.DataOf] that have no data any more. visible is the result of [Stop.Visible].
+// Gone may wait for a dead mount.
+func (c *Checker) Gone(ctx context.Context, data []poddata.Location, visible ...poddata.Location) ([]Gone, error) {
 	if len(data) == 0 {
 		return nil, nil
 	}
@@ -75,6 +76,7 @@ func (c *Checker) Gone(ctx context.Context, data []poddata.Location) ([]Gone, er
 	if err != nil {
 		return nil, err
 	}
+	volumes.hadVisible = visible
 
 	var gone []Gone
 	for _, l := range data {

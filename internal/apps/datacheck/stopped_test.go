@@ -44,3 +44,27 @@ func TestTypoAfterTheFilesWereMoved(t *testing.T) {
 		}
 	}
 }
+
+func TestDotfilesThatAMoveLeaves(t *testing.T) {
+	onOld, onNew := runs("app", "app", "/data=host:old", "/home=host:home"), runs("app", "app", "/data=host:new", "/home=host:home")
+	n := newDataNode(t, onOld)
+	n.shell("touch old/.gitkeep; mv home/table home/.profile")
+	stop := StopWithoutAPI()
+	h := History{Stopped: stop.DataOf(t.Context(), n.applied...)}
+	h.Visible = stop.Visible(t.Context(), h.Stopped)
+	n.shell("mkdir new; mv old/* new")
+
+	gone, err := n.checker.Gone(t.Context(), h.Stopped, h.Visible...)
+	if want := []Gone{{Data: poddata.HostPath(n.host + "/old"), Erased: true}}; err != nil || !cmp.Equal(gone, want) {
+		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
+	}
+	if !n.check(h, strings.Replace(onNew, "/new", "/nwe", 1)).Vacated {
+		t.Error("after a typo, the old revision may start on the dotfiles")
+	}
+
+	left := n.check(h, onNew).LeftBehind
+	n.applied = n.parse(onNew)
+	if got := n.outcome(n.check(History{Restores: true, LeftBehind: left}, onOld)); !strings.HasPrefix(got, "held") {
+		t.Errorf("the undo: got %q, want it held", got)
+	}
+}

@@ -52,6 +52,8 @@ type volumeView struct {
 	// live are the claims in the API. claims has the new ones too, and names the volume that each will get.
 	live, claims map[types.NamespacedName]*v1.PersistentVolumeClaim
 	dirs         poddata.Directories
+	// hadVisible are the locations that count as empty if they have only dotfiles.
+	hadVisible []poddata.Location
 }
 
 func (c *Checker) readVolumes(ctx context.Context, docs []manifest.Document) (*volumeView, error) {
@@ -187,7 +189,11 @@ func (c *Checker) isSameFile(ctx context.Context, a, b string) bool {
 
 func (s *volumeView) inspect(ctx context.Context, l poddata.Location) contents {
 	if dir, ok := s.dirs.Resolve(l).HostPath(); ok {
-		return s.checker.inspectDir(ctx, dir)
+		found := s.checker.inspectDir(ctx, dir)
+		if found == filledDir && slices.Contains(s.hadVisible, l) && s.hasOnlyDotfiles(ctx, l) {
+			return emptyDir
+		}
+		return found
 	}
 	name, _, _ := l.Claim()
 	if claim := s.claims[name]; claim != nil && startsEmpty(claim.ObjectMeta, claim.Spec) {

@@ -121,6 +121,10 @@ type Record struct {
 	// StoppedData are the claims and directories that had files when the application was stopped, or the node was taken
 	// down. If the owner moves one away, the application does not start on the old path. The next start clears the list.
 	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
+	// VisibleData is the part of StoppedData that had entries other than dotfiles. It may have outdated entries too.
+	VisibleData []poddata.Location `json:"visibleData,omitempty"`
+	// MovedAway are the volumes out of which the owner has moved the files for an edit since the last good revision.
+	MovedAway []poddata.Location `json:"movedAway,omitempty"`
 	// StoppedBoot is the host's boot ID at that time. After a reboot, the directories in /tmp and /var/tmp no longer count.
 	StoppedBoot string `json:"stoppedBoot,omitempty"`
 	// MissedData is the part of StoppedData for whose absence the application has been held. An empty volume there is no

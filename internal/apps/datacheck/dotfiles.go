@@ -1,0 +1,61 @@
+package datacheck
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+)
+
+// "mv old/* new" leaves dotfiles behind. A directory that had visible entries at a stop therefore counts as empty once
+// it has only dotfiles. In any other directory, such as a home directory, dotfiles are data.
+
+// Visible returns those results of [Stop.DataOf] that have visible entries. It may wait for a dead mount.
+func (s Stop) Visible(ctx context.Context, data []poddata.Location) []poddata.Location {
+	return filter(data, func(l poddata.Location) bool {
+		return s.volumes.inspect(ctx, l) == filledDir && !s.volumes.hasOnlyDotfiles(ctx, l)
+	})
+}
+
+// visibleAmong returns the data of the entries that have [LeftBehind.Visible] set.
+func visibleAmong(left []LeftBehind) (data []poddata.Location) {
+	for _, l := range left {
+		if l.Visible {
+			data = append(data, l.Data)
+		}
+	}
+	return data
+}
+
+// hasOnlyDotfiles reports whether a location is known to be a directory without visible entries.
+func (s *volumeView) hasOnlyDotfiles(ctx context.Context, l poddata.Location) bool {
+	name, isOnHost := s.dirs.Resolve(l).HostPath()
+	if !isOnHost {
+		return false
+	}
+	found, err := fscall.Do(ctx, &s.checker.dirReads, name, dirTimeout, func() (bool, error) { return listsOnlyDotfiles(name), nil })
+	return err == nil && found
+}
+
+func listsOnlyDotfiles(name string) bool {
+	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+
+	const namesPerRead = 64
+	isVisible := func(entry string) bool { return !strings.HasPrefix(entry, ".") && entry != "lost+found" }
+	for {
+		if names, err := dir.Readdirnames(namesPerRead); err != nil || slices.ContainsFunc(names, isVisible) {
+			return errors.Is(err, io.EOF)
+		}
+	}
+}
