@@ -3,6 +3,7 @@ package localapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"golang.org/x/time/rate"
 	"k8s.io/apiserver/pkg/admission"
 	core "k8s.io/kubernetes/pkg/apis/core"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/eventtext"
 )
 
 // eventBytesPerHour is what the limited users of one namespace may write as Events, which is about
@@ -29,10 +32,23 @@ func (*eventLimitPlugin) Handles(op admission.Operation) bool {
 	return op == admission.Create || op == admission.Update
 }
 
+// Admit shortens the message of any writer, because the controllers quote limited users' fields.
+func (*eventLimitPlugin) Admit(_ context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
+	// The API validates an Event with a time: its message is short, and cannot change.
+	if event, ok := a.GetObject().(*core.Event); ok && event.EventTime.IsZero() {
+		event.Message = eventtext.Shorten(event.Message)
+	}
+	return nil
+}
+
+// Validate limits the Events of limited users.
 func (p *eventLimitPlugin) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	event, ok := a.GetObject().(*core.Event) // also for the group events.k8s.io
 	if !ok || a.GetUserInfo().GetName() == p.kubelet || p.isAdministrator(ctx, a) {
 		return nil
+	}
+	if len(event.Finalizers) > 0 {
+		return admission.NewForbidden(a, errors.New("metadata.finalizers would keep the event from expiring; remove that field"))
 	}
 	encoded, err := json.Marshal(event)
 	if err != nil {

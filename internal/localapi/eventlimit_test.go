@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/eventtext"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -18,12 +19,27 @@ func testEventLimit(t *testing.T, s *Server) {
 		_, err := as.CoreV1().Events(in).Create(t.Context(), &corev1.Event{
 			ObjectMeta:     metav1.ObjectMeta{GenerateName: "large-"},
 			InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: in, Name: "web"},
-			Message:        strings.Repeat("x", eventBytesPerHour/(fitting+1)*11/10),
+			Reason:         strings.Repeat("x", eventBytesPerHour/(fitting+1)*11/10),
 		}, metav1.CreateOptions{})
 		return err
 	}
 
 	limited := limitedClient(t, s, namespace)
+	event := &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: "long", Finalizers: []string{"example.com/keep"}},
+		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: "web"},
+		Message:        strings.Repeat("x", 2*eventtext.MaxBytes),
+	}
+	if _, err := limited.CoreV1().Events(namespace).Create(t.Context(), event, metav1.CreateOptions{}); !apierrors.IsForbidden(err) {
+		t.Errorf("with a finalizer: got %v, want it forbidden", err)
+	}
+	event.Finalizers = nil
+	stored, err := clientFor(t, s.AdminConfig()).CoreV1().Events(namespace).Create(t.Context(), event, metav1.CreateOptions{})
+	testkit.Must(t, err)
+	if len(stored.Message) > eventtext.MaxBytes {
+		t.Errorf("stored a message of %d bytes", len(stored.Message))
+	}
+
 	for range fitting {
 		testkit.Must(t, create(limited, namespace))
 	}
