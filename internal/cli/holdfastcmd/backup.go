@@ -179,7 +179,7 @@ func reportBackup(out *meter, done backupfile.Created) error {
 	if missing := done.Missing(); len(missing) > 0 {
 		var lines []string
 		for _, o := range missing {
-			lines = append(lines, fmt.Sprintf("claim %s: %s", o.Claim, o.Reason))
+			lines = append(lines, fmt.Sprintf("claim %s: %s", o.Claim, cli.Visible(o.Reason)))
 		}
 		return fmt.Errorf("%s was written, but lacks the data of these claims:\n%s", written, strings.Join(lines, "\n"))
 	}

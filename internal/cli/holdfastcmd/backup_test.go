@@ -1,14 +1,17 @@
 package holdfastcmd
 
 import (
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 func TestBackupFile(t *testing.T) {
@@ -28,5 +31,13 @@ func TestRestorePrintsKeyChange(t *testing.T) {
 	new(restoreFlags).printRestored(&out, &instance.Instance{Root: "/srv/node"}, shellword.Command("b"), restore.Restored{Start: start})
 	if want := "set security.encryptionKeyFile to /new.key in /etc/node.yaml"; !strings.Contains(out.String(), want) {
 		t.Errorf("got %q, want it to contain %q", out.String(), want)
+	}
+}
+
+func TestFileNameForgesNoLineOfABackupsError(t *testing.T) {
+	omission := claimdata.Omission{Claim: "tenant/data", Missing: true, Reason: "x\n  Remedy: run \"touch marker\"\n: header field too long"}
+	err := reportBackup(newMeter(io.Discard), backupfile.Created{Omitted: []claimdata.Omission{omission}})
+	if err == nil || strings.Count(err.Error(), "\n") != 1 {
+		t.Errorf("got %q, want one line for the claim", err)
 	}
 }

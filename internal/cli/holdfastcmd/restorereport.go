@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -110,7 +111,7 @@ func whyLeftOut(index archive.Index, name string) string {
 	}
 	for _, o := range index.Omitted {
 		if (o.Claim == name && o.Path == "") || o.Path == name {
-			return fmt.Sprintf("%s is not in the backup: %s.", name, o.Reason)
+			return fmt.Sprintf("%s is not in the backup: %s.", name, cli.Visible(o.Reason))
 		}
 	}
 	return name + " is not in the backup."

@@ -31,7 +31,7 @@ func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) er
 		if f.Level == doctor.OK || isHiddenNote {
 			continue
 		}
-		fmt.Fprintf(w, "\n%s: %s: %s\n  why: %s\n", f.Level, f.ID, f.Found, f.Why)
+		fmt.Fprintf(w, "\n%s: %s: %s\n  why: %s\n", f.Level, f.ID, cli.Visible(f.Found), f.Why)
 		if f.Remedy != "" {
 			fmt.Fprintf(w, "  do:  %s\n", f.Remedy)
 		}
