@@ -124,8 +124,8 @@ func (l Listener) Process() string {
 	link := "socket:[" + l.inode + "]"
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, dir := range processes {
-		for d := range procread.Descriptors(dir) { // The process may have exited.
-			if d.Target != link {
+		for d, err := range procread.Descriptors(dir) {
+			if err != nil || d.Target != link { // The process may have exited.
 				continue
 			}
 			if name, err := os.ReadFile(filepath.Join(dir, "comm")); err == nil {

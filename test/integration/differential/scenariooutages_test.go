@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -52,7 +53,7 @@ func (st step) meanwhile(others ...step) step {
 
 // then returns the step with [step.sequel] extended.
 func (st step) then(next ...step) step {
-	st.sequel = append(st.sequel[:len(st.sequel):len(st.sequel)], next...)
+	st.sequel = append(slices.Clip(st.sequel), next...)
 	return st
 }
 

@@ -161,7 +161,10 @@ func portOwners() map[int]int {
 		owners[port] = 0
 	}
 	for _, pid := range processes() {
-		for d := range procread.Descriptors("/proc/" + strconv.Itoa(pid)) { // The process may have exited.
+		for d, err := range procread.Descriptors("/proc/" + strconv.Itoa(pid)) {
+			if err != nil {
+				break // The process may have exited.
+			}
 			inode, ok := strings.CutPrefix(d.Target, "socket:[")
 			if port, listens := sockets[strings.TrimSuffix(inode, "]")]; ok && listens {
 				owners[port] = pid
