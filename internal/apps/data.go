@@ -109,6 +109,10 @@ func (a *application) leftBehindProblems() []health.Problem {
 		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(),
 			"if that is a mistake, save what the pods have written since, and undo the edit; "+
 				"otherwise nothing is needed, and this warning ends once the edit has worked for a day")
+		if l.Moved && l.Visible {
+			p.Hint = "check that the new volume has all files, also the dotfiles, which * does not match; " +
+				"this warning ends once the edit has worked for a day"
+		}
 		if l.Moved && slices.ContainsFunc(a.EmptiedData, func(emptied datacheck.LeftBehind) bool { return emptied.Data == l.Data }) {
 			p.Hint = "that directory has only what the pods have written since it was emptied; save that if you need it; " +
 				"this warning ends once the edit has worked for a day"

@@ -193,7 +193,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		if len(lost) == 0 && m.isMovedAway(old) {
 			found.MovedAway = append(found.MovedAway, source)
 		}
-		m.isQuiet = old == emptyDir || isComplete
+		m.isQuiet = (old == emptyDir || isComplete) && !volumes.keepsDotfiles(ctx, source)
 		if old == absent {
 			found.Vacated = true
 		} else {

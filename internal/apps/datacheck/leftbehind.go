@@ -130,7 +130,6 @@ func (c *Checker) Review(ctx context.Context, left []LeftBehind) (remaining []Le
 	if err != nil {
 		return nil, err
 	}
-	volumes.hadVisible = visibleAmong(left)
 	for _, l := range left {
 		found := volumes.inspect(ctx, l.Data)
 		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr

@@ -62,7 +62,10 @@ func TestDotfilesThatAMoveLeaves(t *testing.T) {
 		t.Error("after a typo, the old revision may start on the dotfiles")
 	}
 
-	left := n.check(h, onNew).LeftBehind
+	left, err := n.checker.Review(t.Context(), n.check(h, onNew).LeftBehind)
+	if err != nil || len(left) != 1 || left[0].Quiet {
+		t.Errorf("got %+v (%v), want a warning of the dotfiles", left, err)
+	}
 	n.applied = n.parse(onNew)
 	if got := n.outcome(n.check(History{Restores: true, LeftBehind: left}, onOld)); !strings.HasPrefix(got, "held") {
 		t.Errorf("the undo: got %q, want it held", got)
