@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -149,4 +150,24 @@ func FuzzCompact(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestOneClaimUnderManyNames(t *testing.T) {
+	summary := compactSummary()
+	pod := &summary.Pods[1]
+	pod.VolumeStats = nil
+	for i := range 1000 {
+		pod.VolumeStats = append(pod.VolumeStats, stats.VolumeStats{Name: strconv.Itoa(i), PVCRef: &stats.PVCReference{Name: "data"}})
+	}
+
+	got := -1
+	_, err := rm.DecodeCompact(string(rm.AppendCompact(nil, summary, nil, false)), 10_000, func(p *rm.Pod) error {
+		if p.Name == pod.PodRef.Name {
+			got = len(p.Volumes)
+		}
+		return nil
+	})
+	if err != nil || got != 1 {
+		t.Errorf("got %d volumes (%v), want 1", got, err)
+	}
 }
