@@ -176,7 +176,7 @@ func (x *Index) find(arg, namespace string) []health.Object {
 			inScope.Insert(o)
 		}
 	}
-	// An owner reference can invent any other kind, such as the name of somebody else's application.
+	// An owner reference can have any other kind, such as the name of another user's application.
 	if inScope.Len() == 0 || ofKind.Len() > 0 && isBuiltIn(qualifier) {
 		return ofKind.UnsortedList()
 	}
