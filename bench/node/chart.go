@@ -11,14 +11,14 @@ import (
 // The chart's layout, in pixels.
 const (
 	chartWidth, chartHeight                  = 720, 340
-	plotLeft, plotRight, plotTop, plotBottom = 56.0, 560.0, 44.0, 292.0
+	plotLeft, plotRight, plotTop, plotBottom = 56.0, 490.0, 44.0, 292.0
 	labelHeight                              = 18.0
 )
 
 // The chart has no background, so its colors have enough contrast on both white and black.
 const textColor = "#768390"
 
-var lineColors = map[string]string{"holdfast": "#2f81f7", "upstream": "#d1651b", "podman": "#a463d6"}
+var lineColors = map[string]string{"holdfast": "#2f81f7", "upstream": "#d1651b", noCollector: "#a88400", "podman": "#a463d6"}
 
 // A label names a line at its end.
 type label struct {

@@ -56,7 +56,7 @@ func run(ctx context.Context) error {
 	flag.DurationVar(&j.Method.Rest, "rest", 3*time.Minute, "delay between the last definition or rollout and its measurement")
 	flag.DurationVar(&j.Method.Settle, "settle", 15*time.Second, "delay between the last pod's start and a measurement")
 	flag.DurationVar(&j.Method.Idle, "idle", time.Minute, "how long an idle node is observed")
-	names := flag.String("contenders", "holdfast,upstream,podman", "what to measure, in this order")
+	names := flag.String("contenders", "holdfast,upstream,"+noCollector+",podman", "what to measure, in this order")
 	output := flag.String("json", "", "write the raw results to this `file`")
 	input := flag.String("from", "", "measure nothing, and read the raw results from this `file`")
 	docs := flag.Bool("docs", false, "write the tables and the chart into the documentation")
@@ -97,7 +97,7 @@ func run(ctx context.Context) error {
 func compare(ctx context.Context, j job, names []string, file string) (*results, error) {
 	for _, name := range names {
 		if titles[name] == "" {
-			return nil, fmt.Errorf("-contenders: unknown name %q: choose from holdfast, upstream and podman", name)
+			return nil, fmt.Errorf("-contenders: unknown name %q: choose from holdfast, upstream, %s and podman", name, noCollector)
 		}
 	}
 	if j.Method.Starts < 0 || j.Method.CRDs < 0 || j.Method.Rollouts < 0 || j.Method.Idle <= 0 {
@@ -177,10 +177,12 @@ func (r *result) measure(ctx context.Context, j job) error {
 
 // version returns the version of a contender's main binary.
 func (j job) version(ctx context.Context, name string) (string, error) {
+	upstream := []string{filepath.Join(j.Upstream, "kube-apiserver"), "--version"}
 	command := map[string][]string{
-		"holdfast": {j.Holdfast, "version"},
-		"upstream": {filepath.Join(j.Upstream, "kube-apiserver"), "--version"},
-		"podman":   {"podman", "--version"},
+		"holdfast":  {j.Holdfast, "version"},
+		"upstream":  upstream,
+		noCollector: upstream,
+		"podman":    {"podman", "--version"},
 	}[name]
 	out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output()
 	if err != nil {

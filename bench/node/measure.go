@@ -36,6 +36,8 @@ const (
 	workload = "workload"
 	// agent is the component of Holdfast's main process.
 	agent = "agent"
+	// shims is the component of the processes that wait for containers.
+	shims = "shims"
 )
 
 // A contender runs pods on an isolated host. It is never stopped: it ends with the host.
@@ -90,7 +92,7 @@ func prepare(ctx context.Context, j job) (contender, error) {
 	switch j.Contender {
 	case "holdfast":
 		return newHoldfast(j)
-	case "upstream":
+	case "upstream", noCollector:
 		return newUpstream(ctx, j)
 	default:
 		return podman{}, exportDemo(ctx, j.Holdfast)
@@ -288,7 +290,7 @@ func component(process string) string {
 	case process == "holdfast":
 		return agent
 	case process == "conmon", strings.HasPrefix(process, "containerd-shim"):
-		return "shims"
+		return shims
 	case process == "catatonit", strings.HasSuffix(process, "pause"):
 		return "pause"
 	case strings.HasSuffix(process, "-dns"):

@@ -17,7 +17,7 @@ func example() *results {
 	at := func(pods int, idle time.Duration, u usage) sample {
 		return sample{pods, idle, map[string]usage{
 			agent:    u,
-			"shims":  {Processes: pods, Memory: int64(pods) << 20},
+			shims:    {Processes: pods, Memory: int64(pods) << 20},
 			workload: {Processes: pods, Memory: 1 << 40, CPU: time.Hour},
 		}}
 	}
@@ -47,7 +47,7 @@ func TestTables(t *testing.T) {
 	r := example()
 	got := r.comparison() + r.processes()
 	for _, want := range []string{
-		"| | Holdfast | Podman (Holdfast ÷ Podman) |",
+		"| | Holdfast | Podman |",
 		"| anonymous memory, 0 pods | 50 MiB | 0 MiB |",
 		"| anonymous memory, 10 pods | 60 MiB | 10 MiB (6.0) |",
 		"| anonymous memory, 250 pods | 300 MiB | – |",
@@ -69,7 +69,7 @@ func TestTables(t *testing.T) {
 			t.Errorf("no line %q in:\n%s", want, got)
 		}
 	}
-	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods", "crun"} {
+	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods", "crun", "shims account"} {
 		if strings.Contains(got, unwanted) {
 			t.Errorf("%q is in:\n%s", unwanted, got)
 		}
@@ -85,7 +85,7 @@ func TestHeadlinesOmitWhatWasNotMeasured(t *testing.T) {
 	}
 }
 
-// The README's sentence must hold for every number of pods, not only for the best.
+// The README's sentence must hold for every number of pods and for both configurations of upstream, not only for the best.
 func TestHeadlinesGiveTheRangeOfTheTable(t *testing.T) {
 	at := func(pods int, memory int64, cpu time.Duration) sample {
 		return sample{pods, time.Minute, map[string]usage{agent: {Memory: memory << 20, CPU: cpu}}}
@@ -95,16 +95,45 @@ func TestHeadlinesGiveTheRangeOfTheTable(t *testing.T) {
 		Contenders: []result{
 			{Name: "holdfast", Samples: []sample{at(0, 78, 0), at(10, 108, 0), at(110, 200, time.Second)}},
 			{Name: "upstream", Samples: []sample{at(0, 336, 0), at(10, 400, 0), at(110, 1000, 25*time.Second)}},
+			{Name: noCollector, Samples: []sample{at(0, 340, 0), at(10, 540, 0), at(110, 950, 8*time.Second)}},
 		},
 	}
-	const want = "**20 to 27 % of the memory** of upstream's components, and **4 % of their idle CPU**"
+	const want = "**21 to 27 % of the memory** of upstream's components, and **13 % of their idle CPU**"
 	if got := r.headlines(); !strings.Contains(got, want) {
 		t.Errorf("no %q in:\n%s", want, got)
 	}
 
-	r.Contenders[1].Samples = r.Contenders[1].Samples[1:]
-	if got := r.headlines(); strings.Contains(got, "of the memory") {
-		t.Errorf("a claim without all of upstream's results:\n%s", got)
+	for i, c := range r.Contenders {
+		r.Contenders[i].Samples = c.Samples[1:]
+		if got := r.headlines(); strings.Contains(got, "of the memory") {
+			t.Errorf("a claim without all results of %s:\n%s", c.Name, got)
+		}
+		r.Contenders[i] = c
+	}
+}
+
+func TestComparisonGivesTheShareOfShims(t *testing.T) {
+	with := func(shimsMiB, restMiB int64) []sample {
+		return []sample{{Pods: 110, Components: map[string]usage{shims: {Memory: shimsMiB << 20}, agent: {Memory: restMiB << 20}}}}
+	}
+	r := &results{
+		Method:     method{Sizes: sizes{110}},
+		Contenders: []result{{Name: "holdfast", Samples: with(50, 150)}, {Name: "upstream", Samples: with(530, 470)}},
+	}
+	if got, want := r.comparison(), "With 110 pods, the shims account for 60 % of the memory"; !strings.Contains(got, want) {
+		t.Errorf("no %q in:\n%s", want, got)
+	}
+}
+
+// containerd has a setting of the same name for images, so the line must be in the runtime's table.
+func TestOnlyOneUpstreamLacksTheCollector(t *testing.T) {
+	for contender, want := range map[string]bool{"upstream": false, noCollector: true} {
+		config := string(new(upstream).runtimeConfig(contender))
+		_, table, _ := strings.Cut(config, "[plugins.'io.containerd.cri.v1.runtime']\n")
+		table, _, _ = strings.Cut(table, "\n[")
+		if got := strings.Contains(table, "stats_collect_period"); got != want {
+			t.Errorf("%s: the period is set: got %t, want %t, in:\n%s", contender, got, want, config)
+		}
 	}
 }
 
@@ -135,7 +164,7 @@ func TestChart(t *testing.T) {
 	if diff := cmp.Diff([]string{"Podman 110", "Holdfast 300"}, svg.Texts[len(svg.Texts)-2:]); diff != "" {
 		t.Errorf("labels -want +got:\n%s", diff)
 	}
-	if len(svg.Lines) != 2 || !strings.HasSuffix(svg.Lines[0].Points, " 560.0,44.0") || !strings.HasPrefix(svg.Lines[1].Points, "56.0,292.0 ") {
+	if len(svg.Lines) != 2 || !strings.HasSuffix(svg.Lines[0].Points, " 490.0,44.0") || !strings.HasPrefix(svg.Lines[1].Points, "56.0,292.0 ") {
 		t.Errorf("got lines %v, want one to the top right corner and one from the origin", svg.Lines)
 	}
 }
@@ -166,7 +195,7 @@ func TestIdleUsage(t *testing.T) {
 	if got, want := s.total(), (usage{Processes: 3, Memory: 33, CPU: 2 + 10 + 1 + 4}); got != want {
 		t.Errorf("total: got %+v, want %+v", got, want)
 	}
-	if got, want := s.Components["shims"], (usage{Processes: 2, Memory: 22, CPU: 4}); got != want {
+	if got, want := s.Components[shims], (usage{Processes: 2, Memory: 22, CPU: 4}); got != want {
 		t.Errorf("shims: got %+v, want %+v", got, want)
 	}
 }

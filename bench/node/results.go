@@ -17,8 +17,11 @@ const (
 	burstSize = 20
 )
 
+// noCollector is the contender that differs from upstream only in that containerd's stats collector is off, as Holdfast's is.
+const noCollector = "upstream-no-collector"
+
 // titles are the contenders' names in tables and in the chart.
-var titles = map[string]string{"holdfast": "Holdfast", "upstream": "upstream", "podman": "Podman"}
+var titles = map[string]string{"holdfast": "Holdfast", "upstream": "upstream", noCollector: "upstream, collector off", "podman": "Podman"}
 
 // results are the raw results of a run. Sizes are in bytes, and durations in nanoseconds.
 type results struct {

@@ -142,13 +142,18 @@ func (r *results) comparison() string {
 		versions = append(versions, c.Version)
 	}
 	m := r.Method
-	b.WriteString(page.Caption("node", strings.Join(versions, "; "), r.Machine,
+	b.WriteString(page.Caption("node", strings.Join(slices.Compact(versions), "; "), r.Machine,
 		fmt.Sprintf("%.0f s of settling, idle periods of %.0f s, median of %d cold starts.", m.Settle.Seconds(), m.Idle.Seconds(), m.Starts)))
+	b.WriteString("In parentheses is Holdfast's value divided by the peer's.\n\n")
 	rows := m.rows()
 	if slices.ContainsFunc(r.Contenders, func(c result) bool { return len(c.CrunBursts) > 0 }) {
 		rows = append(rows, burstCPURow("the same with crun", crunBursts))
 	}
 	b.WriteString(r.table(rows, true))
+	pods := slices.Max(m.Sizes)
+	if share, ok := r.shareOfShims(pods); ok {
+		fmt.Fprintf(&b, "\nWith %d pods, the shims account for %.0f %% of the memory that Holdfast saves over upstream.\n", pods, 100*share)
+	}
 	for _, c := range r.Contenders {
 		for _, failure := range c.Failures {
 			line, _, _ := strings.Cut(failure, "\n")
@@ -156,6 +161,23 @@ func (r *results) comparison() string {
 		}
 	}
 	return b.String()
+}
+
+// shareOfShims returns the fraction of the difference in memory between upstream and Holdfast that is in their shims.
+// It returns false unless both were measured with that many pods, and Holdfast needs less.
+func (r *results) shareOfShims(pods int) (float64, bool) {
+	holdfast, upstream := r.contender("holdfast"), r.contender("upstream")
+	if holdfast == nil || upstream == nil {
+		return 0, false
+	}
+
+	own, hasOwn := holdfast.at(pods)
+	peer, hasPeer := upstream.at(pods)
+	saved := peer.total().Memory - own.total().Memory
+	if !hasOwn || !hasPeer || saved <= 0 {
+		return 0, false
+	}
+	return float64(peer.Components[shims].Memory-own.Components[shims].Memory) / float64(saved), true
 }
 
 // headlines returns the README's sentence, chart and table.
@@ -177,20 +199,22 @@ func (r *results) headlines() string {
 func largest(rows []row) []row { return rows[max(0, len(rows)-1):] }
 
 // shareOfUpstream returns the range of Holdfast's values in percent of upstream's, such as "20 to 27 %".
-// It returns false unless both have a value in every row.
+// In each row, upstream counts with the better of its two configurations. It returns false unless all three
+// contenders have a value in every row.
 func (r *results) shareOfUpstream(rows []row) (string, bool) {
-	holdfast, upstream := r.contender("holdfast"), r.contender("upstream")
-	if holdfast == nil || upstream == nil || len(rows) == 0 {
+	holdfast, upstream, tuned := r.contender("holdfast"), r.contender("upstream"), r.contender(noCollector)
+	if holdfast == nil || upstream == nil || tuned == nil || len(rows) == 0 {
 		return "", false
 	}
 	var percents []float64
 	for _, row := range rows {
 		own, hasOwn := row.value(holdfast)
-		peer, hasPeer := row.value(upstream)
-		if !hasOwn || !hasPeer {
+		withCollector, hasWith := row.value(upstream)
+		without, hasWithout := row.value(tuned)
+		if !hasOwn || !hasWith || !hasWithout {
 			return "", false
 		}
-		percents = append(percents, math.Round(100*own/peer))
+		percents = append(percents, math.Round(100*own/min(withCollector, without)))
 	}
 	low, high := slices.Min(percents), slices.Max(percents)
 	if low == high {
@@ -204,12 +228,8 @@ func (r *results) shareOfUpstream(rows []row) (string, bool) {
 func (r *results) table(rows []row, ratios bool) string {
 	var b strings.Builder
 	b.WriteString("| |")
-	for i, c := range r.Contenders {
-		fmt.Fprintf(&b, " %s", titles[c.Name])
-		if ratios && i > 0 {
-			fmt.Fprintf(&b, " (%s ÷ %s)", titles[r.Contenders[0].Name], titles[c.Name])
-		}
-		b.WriteString(" |")
+	for _, c := range r.Contenders {
+		fmt.Fprintf(&b, " %s |", titles[c.Name])
 	}
 	b.WriteString("\n|---|" + strings.Repeat("--:|", len(r.Contenders)) + "\n")
 	for _, row := range rows {

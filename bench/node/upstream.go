@@ -33,11 +33,14 @@ imports = []
 sandbox = %q
 [plugins.'io.containerd.cri.v1.runtime']
 restrict_oom_score_adj = true
+%s
 [plugins.'io.containerd.cri.v1.runtime'.cni]
 bin_dirs = [%q]
 conf_dir = '/var/lib/cni/net.d'
 `
-	cniConfig = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [
+	// containerd's stats collector cannot be disabled, so it gets a period of a year.
+	collectorOff = `stats_collect_period = '8760h'`
+	cniConfig    = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [
 	{"type": "bridge", "bridge": "cni0", "isGateway": true,
 	 "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]], "routes": [{"dst": "0.0.0.0/0"}]}},
 	{"type": "portmap", "capabilities": {"portMappings": true}}]}
@@ -85,7 +88,7 @@ func newUpstream(ctx context.Context, j job) (*upstream, error) {
 		os.Setenv("PATH", u.dir+":"+os.Getenv("PATH")),
 		exportDemo(ctx, j.Holdfast),
 		os.WriteFile(pauseArchive, archive.Bytes(), 0o600),
-		os.WriteFile("containerd.toml", fmt.Appendf(nil, containerdConfig, pauseImage, u.binary("cni")), 0o600),
+		os.WriteFile("containerd.toml", u.runtimeConfig(j.Contender), 0o600),
 		os.WriteFile("kubelet.yaml", fmt.Appendf(nil, kubeletConfig, j.Method.maxPods()), 0o600),
 		os.MkdirAll("/var/lib/cni/net.d", 0o755),
 		os.WriteFile("/var/lib/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cniConfig, podSubnet), 0o600),
@@ -93,6 +96,15 @@ func newUpstream(ctx context.Context, j job) (*upstream, error) {
 }
 
 func (u *upstream) binary(name string) string { return filepath.Join(u.dir, name) }
+
+// runtimeConfig returns containerd's configuration for a contender.
+func (u *upstream) runtimeConfig(contender string) []byte {
+	var collector string
+	if contender == noCollector {
+		collector = collectorOff
+	}
+	return fmt.Appendf(nil, containerdConfig, pauseImage, collector, u.binary("cni"))
+}
 
 // start starts each component as soon as its dependencies are ready.
 func (u *upstream) start(ctx context.Context, fail context.CancelCauseFunc) error {
