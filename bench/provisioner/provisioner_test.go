@@ -26,8 +26,10 @@ var (
 	mounts   = flag.Int("mounts", 100, "how many new mounts are timed on each of Holdfast's nodes")
 	claims   = flag.Int("claims", 10, "how many deleted claims are timed")
 	foreign  = flag.Int("foreign", 10000, "how many PVs other nodes have")
-	// Go collects garbage every two minutes, which costs as much as the rest of an idle minute.
-	idle = flag.Duration("idle", 2*time.Minute, "how long the CPU is measured, while idle and again among other mounts")
+	// Go collects garbage every two minutes, which costs as much as the rest of an idle minute. Upstream's minutes
+	// also differ from each other by half, so a shorter period gives no reliable ratio.
+	idle  = flag.Duration("idle", 6*time.Minute, "how long the CPU is measured while idle")
+	churn = flag.Duration("churn", 2*time.Minute, "how long the CPU is measured among other mounts")
 )
 
 // These are the numbers of volumes on a node. Upstream runs with the middle one only, because it creates five PVs a second.
@@ -45,7 +47,8 @@ func BenchmarkProvisioner(b *testing.B) {
 	}
 	table, err := page.Begin(b.Context(), page.Config{
 		File: *pageFile, Part: "provisioner", VersionCommand: []string{*program, "--version"},
-		Method: fmt.Sprintf("One start, CPU over %.0f s, %d claims, and %d mounts at each size. %s", idle.Seconds(), *claims, *mounts, describeUpstream(b)),
+		Method: fmt.Sprintf("One start, CPU over %.0f s while idle and %.0f s among mounts, %d claims, and %d mounts at each size. %s",
+			idle.Seconds(), churn.Seconds(), *claims, *mounts, describeUpstream(b)),
 	})
 	testkit.Must(b, err)
 	c := newCluster(b)
@@ -77,7 +80,7 @@ func BenchmarkProvisioner(b *testing.B) {
 		n.idleCPU = idleCPU[n]
 		n.resident = n.usage().RSS
 	}
-	for n, cpu := range cpuPerMinute(nodes, func() { c.churn(*idle) }) {
+	for n, cpu := range cpuPerMinute(nodes, func() { c.churn(*churn) }) {
 		n.churnCPU = cpu
 	}
 
