@@ -31,9 +31,8 @@ func (n *holdNode) watchProblems() func() string {
 }
 
 func TestRebootErasesTemporaryData(t *testing.T) {
-	if len(datacheck.AfterReboot([]poddata.Location{poddata.HostPath(t.TempDir())})) > 0 {
-		t.Skip("TMPDIR is in neither /tmp nor /var/tmp")
-	}
+	t.Setenv("TMPDIR", "/tmp") // the node's data must be where a reboot erases it
+	t.Setenv("GOTMPDIR", "")
 	synctest.Test(t, func(t *testing.T) {
 		n := startHoldNode(t)
 		n.whileDown("rm -r data")

@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -8,12 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestStopRecordsNoDataInMemory(t *testing.T) {
 	var stat unix.Statfs_t
-	if err := unix.Statfs("/dev", &stat); err != nil || stat.Type != unix.TMPFS_MAGIC {
-		t.Skip("/dev is not a memory filesystem")
+	testkit.Must(t, unix.Statfs("/dev", &stat))
+	if stat.Type != unix.TMPFS_MAGIC {
+		testenv.Lack(t, "devtmpfs", errors.New("/dev is not a memory filesystem"))
 	}
 	n := newDataNode(t, runs("app", "app", "/a=host:disk", "/b=host:memory"))
 	n.shell("rm -r memory; ln -s /dev memory")
