@@ -378,12 +378,32 @@ func TestConformanceTotals(t *testing.T) {
 	if len(totals) != 5 {
 		t.Fatalf("found %d totals, want one for each of the five suites", len(totals))
 	}
-	kubeadm := totals[1]
-	for name, totals := range map[string][][]string{"docs/compatibility.md": totals, "README.md": {kubeadm}} {
-		for _, total := range totals {
-			if want := total[2] + " of " + total[1]; !strings.Contains(read(t, name), want) {
-				t.Errorf("%s does not say %q", name, want)
-			}
-		}
+
+	// The summary has no column of all tests, so each row must add up to its suite.
+	var sums [][2]int
+	for _, row := range regexp.MustCompile(`(?m)^\|[^|]+\| (\d+) \| (\d+) \| (\d+) \| Holdfast `).FindAllStringSubmatch(read(t, "docs/compatibility.md"), -1) {
+		passed, failed, notApplicable := number(t, row[1]), number(t, row[2]), number(t, row[3])
+		sums = append(sums, [2]int{passed + failed + notApplicable, passed})
 	}
+	for _, total := range totals {
+		i := slices.Index(sums, [2]int{number(t, total[1]), number(t, total[2])})
+		if i < 0 {
+			t.Fatalf("docs/compatibility.md has no row with %s tests, of which %s passed", total[1], total[2])
+		}
+		sums = slices.Delete(sums, i, i+1)
+	}
+
+	kubeadm := totals[1]
+	if want := kubeadm[2] + " of " + kubeadm[1]; !strings.Contains(read(t, "README.md"), want) {
+		t.Errorf("README.md does not say %q", want)
+	}
+}
+
+func number(t *testing.T, text string) int {
+	t.Helper()
+	n, err := strconv.Atoi(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
 }
