@@ -67,6 +67,9 @@ func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
 
 		virtualClock: cfg.VirtualClock,
 	}
+	if m.hostCPU, err = nextHostCPU(); err != nil {
+		return nil, err
+	}
 	agent := filepath.Join(cfg.Dir, "init")
 	files := map[string]string{"/usr/local/libexec/guest-agent": agent}
 	maps.Copy(files, cfg.Files)

@@ -63,6 +63,7 @@ type Machine struct {
 	cfg        Config
 	platform   platform
 	cpus       int
+	hostCPU    int // see nextHostCPU
 	kernel     kernel
 	qemuArgs   []string // the root file system and the network
 	kernelArgs []string
@@ -88,6 +89,9 @@ func New(ctx context.Context, cfg Config) (*Machine, error) {
 		return nil, err
 	}
 	m := &Machine{cfg: cfg, platform: platforms[amd64], cpus: defaultCPUs}
+	if m.hostCPU, err = nextHostCPU(); err != nil {
+		return nil, err
+	}
 	if m.kernel, err = fetchKernel(ctx, cache); err != nil {
 		return nil, fmt.Errorf("the machine's kernel: %w", err)
 	}
@@ -169,7 +173,8 @@ func (m *Machine) Boot(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.CommandContext(ctx, m.platform.qemu, append(m.arguments(), "-append", m.parameters("loglevel=5"),
+	pinned := append([]string{"--cpu-list", strconv.Itoa(m.hostCPU), m.platform.qemu}, m.arguments()...)
+	cmd := exec.CommandContext(ctx, "taskset", append(pinned, "-append", m.parameters("loglevel=5"),
 		"-chardev", "file,id=console,append=on,path="+m.ConsoleLog(), "-serial", "chardev:console",
 		"-chardev", "stdio,id=control,signal=off", "-device", "virtio-serial-pci",
 		"-device", "virtserialport,chardev=control,name="+wire.Port)...)
