@@ -70,6 +70,8 @@ var intended = []difference{
 	{differs, re(`^(node|node\.systemContainers\[pods\]|pods\[\w+\])\.memory\.pageFaults$`)},
 	// With cgroup v1, upstream takes the limit on memory plus swap for available swap.
 	{differs, re(`\.swap\.swapAvailableBytes$|^resource:container_swap_limit_bytes\{`)},
+	// With cgroup v1, upstream's root cgroup has 0 threads, and the processes of the cpu hierarchy instead of the memory's.
+	{differs, re(`^container_(processes|threads)\{.*id="/",`)},
 
 	// Holdfast reports more: the size of layers, pressure on a hybrid host, and the root disk's bytes.
 	{onlyHoldfast, re(`^container_fs_usage_bytes\{container="main"|^container_pressure_`)},
