@@ -93,7 +93,7 @@ func TestRestoreHints(t *testing.T) {
 		n.readsNote("deployment/vault", "good")
 
 		out, _ := n.try("restore", "--latest", "--claim", moved)
-		command, _, _ := strings.Cut(printedCommand(t, out, `out of a backup, run "`), `"`)
-		n.mustShell("cd " + t.TempDir() + "; " + strings.ReplaceAll(command, "/OLD", files) + "; grep good DIR/note")
+		command, _, _ := strings.Cut(printedCommand(t, out, "was formerly "+files+`, "`), `"`)
+		n.mustShell("cd " + t.TempDir() + "; " + command + "; grep good DIR/note")
 	})
 }
