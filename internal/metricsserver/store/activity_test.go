@@ -2,7 +2,9 @@ package store
 
 import (
 	"fmt"
+	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -32,6 +34,35 @@ func TestActivityRates(t *testing.T) {
 		if got := fmt.Sprint(rates.Read, rates.Written, rates.ThrottledShare()); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
+	}
+}
+
+// The history records a pod only once it has usage. The pod's first rates must then include what it wrote before.
+func TestFirstActivityOfAPodIncludesItsStart(t *testing.T) {
+	const written = 64 << 20
+	for age := range 15 {
+		synctest.Test(t, func(t *testing.T) {
+			s := newStore("a")
+			for at := 0.0; ; at += period.Seconds() {
+				usage := sample(at, 1+at, float64(-age))
+				r := report(container("app", usage))
+				r.Detailed = true
+				r.Pods = []PodCounters{{Namespace: "shop", Name: "web", Activity: ActivityCounters{Time: usage.Time, Start: usage.Start, Written: written}}}
+				put(s, "a", r)
+
+				pod := s.Snapshot("a").find("shop", "web")
+				if _, ok := pod.Total(); ok {
+					if got := math.Round(pod.Activity.Rates().Written * pod.Activity.RatesWindow().Seconds()); got != written {
+						t.Errorf("first sampled after %d s: got %v bytes, want %d", age, got, written)
+					}
+					return
+				}
+				if at > 0 {
+					t.Fatalf("first sampled after %d s: two samples gave no usage", age)
+				}
+				time.Sleep(period)
+			}
+		})
 	}
 }
 

@@ -105,7 +105,10 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 		}
 		rates[i].adopt(pod)
 		pod.Network.advance(reading.Traffic, oldClock, minWindow)
-		pod.Activity.advance(reading.Activity, oldClock, minWindow)
+		// The history omits a pod until it has usage, so the pod's first window must not end before that.
+		if _, hasUsage := pod.Total(); hasUsage || pod.Activity.Counters.Time != 0 {
+			pod.Activity.advance(reading.Activity, oldClock, minWindow)
+		}
 
 		for j := range pod.Containers {
 			c := &pod.Containers[j]
