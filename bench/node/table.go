@@ -191,7 +191,7 @@ func (r *results) headlines() string {
 	}
 	fmt.Fprintf(&b, "![Memory of the node by number of pods](%s)\n\n", chartFile)
 	b.WriteString(r.table(slices.Concat(largest(memory), largest(cpu), []row{responseRow()}), false))
-	fmt.Fprintf(&b, "\nMeasured with %s on %d cores.\n", r.Contenders[0].Version, r.Machine.Cores)
+	fmt.Fprintf(&b, "\nMeasured with %s on %d cores, under cgroup %s.\n", r.Contenders[0].Version, r.Machine.Cores, r.Machine.Cgroup)
 	return b.String()
 }
 
