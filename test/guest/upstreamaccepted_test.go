@@ -60,6 +60,14 @@ var accepted = []acceptedDifference{
 		re(`^guaranteed\.resources\.requests\.memory: Holdfast has 40Mi, upstream 20Mi$`),
 	},
 	{"upstream reads a finished pod's limit from its cgroup, which is gone", re(`^killed\.resources\.limits\.memory: Holdfast has 32Mi, upstream <nil>$`)},
+	{
+		"both kubelets take the reason from the runtime, which can miss an OOM kill",
+		re(`^killed\.containerStatuses\[app]\.state\.terminated\.reason: Holdfast has (OOMKilled, upstream Error|Error, upstream OOMKilled)$`),
+	},
+	{
+		"after a restart, upstream can check a resize before it has the container's stats",
+		re(`^guaranteed\.conditions\[PodResizeInProgress]\.message: Holdfast has .*\(SAMPLE\), upstream .*\(SAMPLE\), missing container "app" memory usage]$`),
+	},
 
 	// Cgroups.
 	{
@@ -83,6 +91,7 @@ var accepted = []acceptedDifference{
 	{"the runtime is measured as a process", re(`^summary\.node\.systemContainers\[runtime].*upstream <nil>$`)},
 	{"the default interface is that of the default route, not always eth0", re(`\.network\.(name|[rt]x\w+): .*, upstream (<nil>)?$`)},
 	{"a container's layer has a series", re(`^cadvisor:container_fs_usage_bytes\{container=.*upstream <nil>$`)},
+	{"the count of OOM kills outlives the container", re(`^cadvisor:container_oom_events_total\{.*pod="killed"}: Holdfast has 1, upstream <nil>$`)},
 	{"upstream has 0 with cgroup v2", re(`^cadvisor:container_memory_(kernel_usage|failcnt)\{.*upstream 0$`)},
 
 	// Stats that only upstream has.
