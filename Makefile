@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.10.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.11.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 # Under sudo, git must not rewrite the user's index, which "git diff" and "git describe --dirty" would.
 export GIT_OPTIONAL_LOCKS := 0
@@ -29,7 +29,7 @@ LINT        := $(BIN)/tools/golangci-lint
 CLUSTER     := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0 v0.8.0 v0.9.0)
+RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0 v0.8.0 v0.9.0 v0.10.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -163,7 +163,7 @@ triplet-arm64 := aarch64-linux-gnu
 # The layers of the full tier, and what each needs. The guest runs alone, because its programs miss their timeouts
 # if it has less than a core.
 LAYERS            := unit integration+lifetime guest e2e
-needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.9.0)
+needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.10.0)
 needs-lifetime    := build $(RELEASES)
 needs-guest       := build images $(NFPM) $(addprefix $(BIN)/tools/,controlplane upstream-kubelet)
 needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
@@ -363,11 +363,14 @@ $(BIN)/tools/v0.8.0:
 	@./hack/build-release $(@F) 821df106 $@
 
 $(BIN)/tools/v0.9.0:
-	@./hack/build-release $(@F) 264ceaf3 $@ holdfast-provisioner holdfast-metrics-server
+	@./hack/build-release $(@F) 264ceaf3 $@
+
+$(BIN)/tools/v0.10.0:
+	@./hack/build-release $(@F) 3a897b2a $@ holdfast-provisioner holdfast-metrics-server
 
 # These are links to the first release and to the latest.
 $(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.9.0
+$(BIN)/tools/released: $(BIN)/tools/v0.10.0
 $(BIN)/tools/first-release $(BIN)/tools/released:
 	@rm -rf $@ && ln -s $(<F) $@
 

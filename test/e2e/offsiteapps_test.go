@@ -275,5 +275,5 @@ func TestRepositoryOfRelease(t *testing.T) {
 		for _, b := range m.backups {
 			m.verify(b)
 		}
-	}, "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0")
+	}, "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
 }

@@ -26,7 +26,7 @@ func forEachRelease(t *testing.T, test func(t *testing.T, binary string), versio
 // TestUpgrade takes over a running node of each earlier release, and restores that release's backup.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, testUpgrade, "v0.1.0", "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0")
+	forEachRelease(t, testUpgrade, "v0.1.0", "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
 }
 
 func testUpgrade(t *testing.T, released string) {

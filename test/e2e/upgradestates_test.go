@@ -160,7 +160,7 @@ func (n stateNode) enterStates(silentRegistry string) {
 // earlier release back, and upgrades again. No state changes and no container restarts, and each state can be left.
 func TestUpgradeInEveryState(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, testUpgradeInEveryState, "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0")
+	forEachRelease(t, testUpgradeInEveryState, "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
 }
 
 func testUpgradeInEveryState(t *testing.T, released string) {

@@ -42,11 +42,12 @@ const (
 	v070    version = "v0.7.0"
 	v080    version = "v0.8.0"
 	v090    version = "v0.9.0"
+	v0100   version = "v0.10.0"
 	current version = "current" // the binary under test
 )
 
 // releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080, v090} }
+func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080, v090, v0100} }
 
 // before reports whether v is older than a release. As text, v0.10.0 would sort before v0.9.0.
 func (v version) before(release version) bool {

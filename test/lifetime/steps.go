@@ -10,7 +10,7 @@ const claimMi = 8
 
 func steps() []step {
 	return []step{
-		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040), string(v050), string(v060), string(v070), string(v080), string(v090)), install},
+		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040), string(v050), string(v060), string(v070), string(v080), string(v090), string(v0100)), install},
 		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
 		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && (m.broken == "" || m.badEdit != nil) }), upgrade},
 

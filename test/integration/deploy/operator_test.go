@@ -30,7 +30,7 @@ import (
 const (
 	checkout = "../../.."
 	// lastRelease is the release that TestOperator upgrades from. Its programs are in bin/tools.
-	lastRelease, lastReleaseCommit = "v0.9.0", "264ceaf3"
+	lastRelease, lastReleaseCommit = "v0.10.0", "3a897b2a"
 	// nextRelease is the tag under which it pushes the checkout's programs.
 	nextRelease = "v9.0.0"
 )
