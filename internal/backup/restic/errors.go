@@ -119,6 +119,8 @@ type messages struct {
 	secrets []string
 	// abort kills restic.
 	abort func()
+	// interrupt makes restic remove its lock and exit. The call then fails with cause.
+	interrupt func(cause error)
 
 	// retries counts the requests that restic has repeated.
 	retries int
@@ -133,6 +135,9 @@ const (
 	maxRecent        = 4
 	maxMessageLength = 600
 )
+
+// failedUploadText matches the message about an upload that restic has given up, and without which it cannot succeed.
+var failedUploadText = regexp.MustCompile(`^Save\(<(data|index)/\w+>\) failed: `)
 
 // add handles one line of standard error, which is JSON or plain text.
 func (m *messages) add(line []byte) {
@@ -175,6 +180,10 @@ func (m *messages) add(line []byte) {
 		if errors.Is(cause, ErrFull) || m.retries == m.maxRetries {
 			m.abortWith(&Error{Cause: cause, Message: reason})
 		}
+	case event.Type == "" && failedUploadText.MatchString(text):
+		// restic 0.18 does not always exit now. If an upload fails while it queues its last packs, it waits for the
+		// uploaders, which have stopped: Archiver.Snapshot flushes with a context that their failure does not cancel.
+		m.interrupt(&Error{Cause: causeOf(text), Message: text})
 	case strings.HasPrefix(text, "unable to remove snapshot"):
 		m.ignored = &Error{Message: strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")}
 	case strings.HasPrefix(text, "could not load snapshots"):
