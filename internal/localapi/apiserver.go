@@ -131,7 +131,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := configureAuthorization(cfg, a.informers); err != nil {
 		return err
 	}
-	if err := s.endRevokedSessions(cfg, a); err != nil {
+	if err := s.enforceRevocations(cfg, a); err != nil {
 		return err
 	}
 	s.awaitHeartbeats(cfg)

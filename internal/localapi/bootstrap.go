@@ -101,6 +101,7 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 
 	return server.AddPostStartHook("bootstrap-default-objects", func(ctx genericapiserver.PostStartHookContext) error {
 		go defaults.run(ctx)
+		go s.deleteRestoredAccounts(ctx, a.client)
 
 		err := bootstrap(ctx, a.client)
 		if err != nil && s.Shortage() != nil {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
@@ -168,7 +169,8 @@ type Server struct {
 	// accepted tracks the connections of all clients.
 	accepted *clientConns
 	// accounts lists the ServiceAccounts that "holdfast kubeconfig" has created.
-	accounts corelisters.ServiceAccountNamespaceLister
+	accounts    corelisters.ServiceAccountNamespaceLister
+	revocations *accounts.Revocations
 
 	tokens     tokens
 	components componentAuth
@@ -189,10 +191,15 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
 
+	revocations, err := accounts.ReadRevocations(cfg.PKIDir)
+	if err != nil {
+		return nil, fmt.Errorf("embedded API: %w", err)
+	}
+
 	demoteRoutineErrors()
 	setBookmarkInterval()
 	s := &Server{
-		cfg: cfg, log: cfg.Log, ready: make(chan struct{}),
+		cfg: cfg, log: cfg.Log, ready: make(chan struct{}), revocations: revocations,
 		dialed:     newClientConns(),
 		accepted:   newClientConns(),
 		components: newComponentAuth(),

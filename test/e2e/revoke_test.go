@@ -9,9 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestRevocationEndsKubeletSessions follows a log on the kubelet's own port with an account's token.
@@ -53,4 +56,40 @@ func TestRevocationEndsKubeletSessions(t *testing.T) {
 		t.Error("the session outlived its account")
 	}
 	follow(http.StatusUnauthorized).Close()
+}
+
+// TestRestoreKeepsRevocations restores a backup that is older than the revocation of an account.
+func TestRestoreKeepsRevocations(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	dir := t.TempDir()
+	grant := func(user, file string) {
+		n.holdfast("kubeconfig", "--user", user, "--file", filepath.Join(dir, file))
+	}
+	read := func(file string) error {
+		server := n.kubectl("config", "view", "-o", "jsonpath={.clusters[0].cluster.server}") // Each start chooses a port.
+		_, err := n.tryKubectl("", "--kubeconfig", filepath.Join(dir, file), "--server", server, "get", "pods")
+		return err
+	}
+	grant("anna", "anna")
+	grant("ben", "ben")
+	backup := filepath.Join(dir, "backup")
+	n.holdfast("backup", backup)
+	n.holdfast("kubeconfig", "--revoke", "anna")
+
+	n.holdfast("down")
+	if out := n.holdfast("restore", backup); !strings.Contains(out, "access to the restored node: ben.") {
+		t.Errorf("the restore does not name ben alone:\n%s", out)
+	}
+	n.up()
+	testkit.Must(t, read("ben"))
+	if read("anna") == nil {
+		t.Error("the revoked token is valid again")
+	}
+	testkit.Until(t, "the account and its binding are deleted", func() bool {
+		return !strings.Contains(n.holdfast("kubeconfig", "--list"), "anna")
+	})
+
+	grant("anna", "returned")
+	testkit.Eventually(t, "a new account of that name works", func() error { return read("returned") })
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -80,6 +81,8 @@ type Restored struct {
 	MissingFiles []prerequisite.Item
 	// Substitutions are the settings that name files of the restore's command line.
 	Substitutions []Substitution
+	// Accounts are the names of the backup's accounts whose revocation this host does not know of.
+	Accounts []string
 	// MovedKey is set if the encryption key is no longer where the operator had put it.
 	MovedKey KeyChange
 }
@@ -175,6 +178,10 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	}
 
 	store, err := nodestate.ReadStore(r.stage.Path(archive.StoreName), r.config.Security.PodSecurity)
+	if err != nil {
+		return err
+	}
+	r.done.Accounts, err = r.validAccounts(store)
 	if err != nil {
 		return err
 	}
@@ -295,6 +302,21 @@ func (r *restoration) stageFiles() (err error) {
 	}
 	r.done.MissingFiles = slices.DeleteFunc(prerequisite.Files(r.config), func(p prerequisite.Item) bool { return exists(p.Where) })
 	return r.stageManifests()
+}
+
+// validAccounts returns the sorted names of the accounts that the restored node accepts.
+func (r *restoration) validAccounts(store storefile.Contents) (names []string, _ error) {
+	revoked, err := accounts.ReadRevocations(r.stage.Path("pki"))
+	if err != nil {
+		return nil, err
+	}
+	for _, account := range store.Accounts {
+		if !revoked.Has(account.UID) {
+			names = append(names, account.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
 }
 
 // presentObjects returns the objects of the store that is replaced, as far as it can be read.

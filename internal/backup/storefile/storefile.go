@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
@@ -45,6 +46,9 @@ type Contents struct {
 	Digest string
 	// EncryptionKeys are the sorted names of the keys that encrypted objects need.
 	EncryptionKeys []string
+
+	// Accounts are the accounts that "holdfast kubeconfig" has created.
+	Accounts []*corev1.ServiceAccount
 
 	Claims  []*corev1.PersistentVolumeClaim
 	Volumes []*corev1.PersistentVolume
@@ -151,6 +155,12 @@ func (s *summary) add(kv *mvccpb.KeyValue) (err error) {
 		volume := new(corev1.PersistentVolume)
 		err = decode(kv.Value, volume)
 		s.Volumes = append(s.Volumes, volume)
+	case "serviceaccounts":
+		account := new(corev1.ServiceAccount)
+		err = decode(kv.Value, account)
+		if accounts.IsAccount(account) {
+			s.Accounts = append(s.Accounts, account)
+		}
 	case "namespaces":
 		namespace := new(corev1.Namespace)
 		err = decode(kv.Value, namespace)

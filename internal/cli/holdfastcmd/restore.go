@@ -332,6 +332,10 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, file := range done.MissingFiles {
 		out.Step(fmt.Sprintf("Not in the backup: %s, which %s names: put your copy there before you start the node", file.Where, file.What))
 	}
+	if len(done.Accounts) > 0 {
+		out.Step("These accounts have access to the restored node: " + strings.Join(done.Accounts, ", ") +
+			". If you have revoked one of them since the backup, revoke it again.")
+	}
 	if moved := done.MovedKey; moved.To != "" {
 		out.Step(fmt.Sprintf("Warning: the encryption key was in %s, and the restored node has it in %s. "+
 			"To keep it elsewhere, move that file, and set security.encryptionKeyFile.", moved.From, moved.To))

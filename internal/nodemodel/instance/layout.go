@@ -64,8 +64,9 @@ var layout = []entry{
 	{"containerd/certs.d", backupCopies, restoreReplaces, uninstallRemovesWithParent},
 	{"kubelet/seccomp", backupCopies, restoreReplaces, uninstallRemovesWithParent},
 
-	// An older version would make an administrator's revoked certificate valid again.
+	// An older version would make an administrator's revoked certificate, or a revoked account, valid again.
 	{"pki/admin.generation", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
+	{"pki/revoked-accounts", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// A version from before encryption was turned on would turn encryption off.
 	{"state/encryption.json", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// A cluster still uses the volumes that were exported after the backup.

@@ -56,6 +56,11 @@ type Account struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
+// IsAccount reports whether Grant has created a service account.
+func IsAccount(sa *corev1.ServiceAccount) bool {
+	return sa.Namespace == Namespace && sa.Labels[accountLabel] != ""
+}
+
 // A Token is a credential.
 type Token struct {
 	Secret  string
@@ -273,4 +278,19 @@ func (m *Manager) Revoke(ctx context.Context, name string) error {
 		return fmt.Errorf("delete account %q: %w", name, err)
 	}
 	return nil
+}
+
+// RevokeAgain revokes the accounts that exist although they were revoked, as after a restore.
+func (m *Manager) RevokeAgain(ctx context.Context, revoked *Revocations) error {
+	existing, err := m.api.CoreV1().ServiceAccounts(Namespace).List(ctx, metav1.ListOptions{LabelSelector: accountLabel})
+	if err != nil {
+		return fmt.Errorf("list accounts: %w", err)
+	}
+	var errs []error
+	for _, account := range existing.Items {
+		if revoked.Has(account.UID) {
+			errs = append(errs, m.Revoke(ctx, account.Name))
+		}
+	}
+	return errors.Join(errs...)
 }
