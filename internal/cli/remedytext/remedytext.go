@@ -24,7 +24,7 @@ const (
 	// program matches a name or an absolute path. It has no colon, unlike a setting such as "pinImages: true".
 	program = `[a-z/][\w./-]*`
 	// word matches an argument: plain, in single quotes, or both.
-	word = `(?:[\w@%+=:,./-]|\$?'[^'\pC]*'|\\')+`
+	word = `(?:[\w@%+=:,./-]|\$?'[^'\pC]*'|\\['\\])+`
 	// operator matches the syntax that joins commands, the placeholder of find, and the negation of test.
 	operator = `\||&&|\{\}|!`
 )

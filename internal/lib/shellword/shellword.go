@@ -6,12 +6,17 @@ import (
 	"strings"
 )
 
-var plain = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+var (
+	// plain matches a word that needs no quotes. Zsh would replace =NAME with the path of a program.
+	plain = regexp.MustCompile(`^[\w@%+:,./-][\w@%+=:,./-]*$`)
+	// escapes puts backslashes outside the quotes too, because fish reads \' and \\ inside them.
+	escapes = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`)
+)
 
-// Quote returns s as one word of a POSIX shell, with quotes only if it needs them.
+// Quote returns s as one word of a POSIX shell, zsh or fish, with quotes only if it needs them.
 func Quote(s string) string {
 	if plain.MatchString(s) {
 		return s
 	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return "'" + escapes.Replace(s) + "'"
 }

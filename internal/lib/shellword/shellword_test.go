@@ -8,6 +8,9 @@ func TestQuote(t *testing.T) {
 		"/srv/my $x": `'/srv/my $x'`,
 		"/srv/it's":  `'/srv/it'\''s'`,
 		"":           "''",
+		`a\';id;#`:   `'a'\\''\'';id;#'`,
+		"=ls":        "'=ls'",
+		"a=b":        "a=b",
 	} {
 		if got := Quote(in); got != want {
 			t.Errorf("Quote(%q) = %s, want %s", in, got, want)
