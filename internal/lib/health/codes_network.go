@@ -26,6 +26,6 @@ const (
 	NodePortUnrestricted Code = "NodePortUnrestricted"
 	// NetworkPolicyNotEnforced means that a NetworkPolicy has no effect, because enforcement is off.
 	NetworkPolicyNotEnforced Code = "NetworkPolicyNotEnforced"
-	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start or are cut off.
+	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start.
 	NetworkPolicyFailed Code = "NetworkPolicyFailed"
 )

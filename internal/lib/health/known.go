@@ -42,6 +42,7 @@ var knownCodes = []Code{
 	EmptySubPathVariable,
 	EncryptionIncomplete,
 	EncryptionKeyUnavailable,
+	EventsRejected,
 	ExportRecordDamaged,
 	FieldContested,
 	FlagOmitted,
