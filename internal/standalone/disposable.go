@@ -8,18 +8,16 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
-
-// systemDirs are the directories that pods mount to reach the system, and not to store data.
-var systemDirs = []string{"/etc", "/lib", "/opt/cni", "/run", "/tmp", "/usr", "/var/lib/kubelet", "/var/log", "/var/run", "/var/tmp"}
 
 // A storedPath is a path outside the root directory with data that should last as long as the node.
 type storedPath struct {
@@ -104,7 +102,7 @@ func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 	var paths []storedPath
 	for _, pod := range pods {
 		for _, m := range poddata.Mounts(pod.Namespace, &pod.Spec) {
-			if m.Volume.HostPath == nil || !m.WritesData() || !canStoreData(m.Volume.HostPath) {
+			if m.Volume.HostPath == nil || !m.WritesData() || !mustLast(m.Volume.HostPath) {
 				continue
 			}
 			path := filepath.Clean(m.Volume.HostPath.Path)
@@ -117,11 +115,7 @@ func hostPathsOf(pods []*v1.Pod, owners workloads.Owners) []storedPath {
 	return paths
 }
 
-// canStoreData reports whether a hostPath volume may contain a pod's own data.
-func canStoreData(source *v1.HostPathVolumeSource) bool {
-	special := []v1.HostPathType{v1.HostPathSocket, v1.HostPathCharDev, v1.HostPathBlockDev}
-	path := filepath.Clean(source.Path)
-	isSystem := slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
-	isSpecialFile := slices.Contains(special, ptr.Deref(source.Type, ""))
-	return path != "/" && !isSystem && !isSpecialFile
+// mustLast reports whether a hostPath volume has data that its owner expects to keep.
+func mustLast(source *v1.HostPathVolumeSource) bool {
+	return hostvolume.ClassOf(source).NeedsBackup() && pathclass.TempDir(source.Path) == ""
 }

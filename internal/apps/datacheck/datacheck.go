@@ -56,6 +56,8 @@ type Checker struct {
 	Cluster *rollout.Cluster
 	// ImageVolumes returns the VOLUME directories of an image, or none if the node lacks it.
 	ImageVolumes func(ctx context.Context, image string) ([]string, error)
+	// RootDir is the node's root directory.
+	RootDir string
 
 	dirReads fscall.Tracker
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // A Stop finds out where workloads have data once they have stopped. It has read the API before that, because
@@ -80,6 +81,10 @@ func (c *Checker) Gone(ctx context.Context, data []poddata.Location, visible ...
 
 	var gone []Gone
 	for _, l := range data {
+		// The record may be of a release that took more paths for data, or made without knowing the root directory.
+		if name, isOnHost := l.HostPath(); isOnHost && !pathclass.OnNode(name, c.RootDir).IsData() {
+			continue
+		}
 		if !volumes.isBound(l) {
 			gone = append(gone, Gone{Data: l, Erased: true})
 		} else if found := volumes.inspect(ctx, l); found.isEmpty() {

@@ -75,3 +75,15 @@ func TestDotfilesThatAMoveLeaves(t *testing.T) {
 		t.Errorf("the undo: got %q, want it held", got)
 	}
 }
+
+// 0.10.0 recorded the standard paths, which "holdfast down" removes itself.
+func TestOnlyDataCanBeGone(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	n.checker.RootDir = n.host + "/node"
+	data := poddata.HostPath(n.host + "/absent")
+	recorded := []poddata.Location{poddata.HostPath("/var/lib/kubelet/plugins/absent"), poddata.HostPath(n.host + "/node/kubelet/plugins"), data}
+	gone, err := n.checker.Gone(t.Context(), recorded)
+	if want := []Gone{{Data: data}}; err != nil || !cmp.Equal(gone, want) {
+		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // What ran before a reboot must run after it, so the files that a reboot erases must not count as moved data. A stop
@@ -31,10 +32,8 @@ func AfterReboot(data []poddata.Location) []poddata.Location {
 
 // tempDirOf returns the host's directory for temporary files that contains a location, or "".
 func tempDirOf(l poddata.Location) string {
-	for _, dir := range []string{"/tmp", "/var/tmp"} {
-		if poddata.HostPath(dir).Contains(l) {
-			return dir
-		}
+	if name, isOnHost := l.HostPath(); isOnHost {
+		return pathclass.TempDir(name)
 	}
 	return ""
 }

@@ -73,7 +73,8 @@ type Checker struct {
 
 // New returns a Checker.
 func New(cfg Config, agent Agent) *Checker {
-	return &Checker{Config: cfg, Data: &datacheck.Checker{Cluster: cfg.Cluster, ImageVolumes: agent.ImageVolumes}, agent: agent, stages: stages()}
+	data := &datacheck.Checker{Cluster: cfg.Cluster, ImageVolumes: agent.ImageVolumes, RootDir: cfg.Instance.Root}
+	return &Checker{Config: cfg, Data: data, agent: agent, stages: stages()}
 }
 
 // RestartsOnChange returns the node's default for [rollout.Edit.RestartOnChange].

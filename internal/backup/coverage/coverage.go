@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -76,6 +77,9 @@ type Gap struct {
 	Kind GapKind
 	// Annotation is the annotation that would exclude the path, or "".
 	Annotation string
+	// IsMissing is set for a hostPath volume that the backup must name as omitted. It is not set for a path such as
+	// /var/log, unless the operator has requested its backup.
+	IsMissing bool
 }
 
 // Coverage is what a scheduled backup of a node covers.
@@ -170,8 +174,9 @@ func (n Node) Gaps(targets []Target) (gaps []Gap) {
 			continue
 		}
 		gap := Gap{Path: v.Path, Kind: NoData, Annotation: wellknown.BackupVolumePrefix + v.Name}
-		if v.Mode != "" || !isSystemPath(v.Path, n.RootDir) {
+		if v.Mode != "" || pathclass.OnNode(v.Path, n.RootDir).NeedsBackup() {
 			gap.Kind = n.kindOf(v.Path)
+			gap.IsMissing = true
 		}
 		gaps = append(gaps, gap)
 	}

@@ -96,12 +96,15 @@ func TestLogCollectorsNeedNoBackup(t *testing.T) {
 	for path, want := range map[string]GapKind{
 		"/var/log": NoData, "/var/log/pods": NoData, "/var/log/flb-storage": NoData, "/var/lib": NoData, "/etc/machine-id": NoData,
 		"/var/lib/docker": NoData, "/var/lib/docker/containers": NoData, "/node/logs/pods": NoData, "/node/containerd": NoData,
-		"/var/lib/filebeat-data": NoData, "/var/lib/otelcol": NoData, "/var/lib/vector": NoData,
+		"/var/lib/filebeat-data": NoData, "/var/lib/otelcol": NoData, "/var/lib/vector": NoData, "/etc/containerd/certs.d": NoData,
 		"/var/lib/docker/volumes/db": Unannotated, "/var/lib/loki": Unannotated,
 	} {
 		gaps := Survey(Node{HostVolumes: pod(path), RootDir: "/node", Host: fakeHost{}}).Gaps
-		if len(gaps) != 1 || gaps[0].Kind != want {
-			t.Errorf("%s: got %v, want the kind %s", path, gaps, want)
+		if len(gaps) != 1 || gaps[0].Kind != want || gaps[0].IsMissing != (want != NoData) {
+			t.Fatalf("%s: got %v, want the kind %s", path, gaps, want)
+		}
+		if got := IsNeedless(gaps[0].Omission(true), "/node"); got == gaps[0].IsMissing {
+			t.Errorf("%s: an earlier release's omission is needless: got %t", path, got)
 		}
 	}
 }

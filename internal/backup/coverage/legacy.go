@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -27,4 +28,10 @@ func uncoveredByOmissions(v *claimdata.Volume, omitted []claimdata.Omission) (pa
 		}
 	}
 	return paths
+}
+
+// IsNeedless reports whether an omission names a path that needs no backup, as the releases before 0.11.0 did. root
+// is the root directory of the node that made the backup.
+func IsNeedless(o claimdata.Omission, root string) bool {
+	return strings.HasPrefix(o.Reason, unannotatedPrefix) && !pathclass.OnNode(o.Path, root).NeedsBackup()
 }

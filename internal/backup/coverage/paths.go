@@ -3,12 +3,8 @@ package coverage
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
@@ -43,17 +39,3 @@ func ParseExcludePaths(text string) (paths []string, _ error) {
 
 var errTooManyExclusions = fmt.Errorf("the annotation %s may have %d paths and %d bytes: exclude whole directories",
 	wellknown.BackupExcludePaths, maxExcludedPaths, maxExcludedBytes)
-
-// isSystemPath reports whether pods mount a path to reach the host or the node in root, and not to store data.
-func isSystemPath(path, root string) bool {
-	parents := []string{"/", "/etc", "/tmp", "/var", "/var/lib", "/var/lib/docker", "/var/tmp", root}
-	trees := []string{
-		"/bin", "/boot", "/etc/cni", "/etc/kubernetes", "/etc/pki", "/etc/ssl", "/etc/systemd", "/lib", "/lib64", "/opt/cni", "/sbin",
-		"/tmp/.X11-unix", "/usr", "/var/cache", "/var/lib/cni", "/var/lib/containerd", "/var/lib/kubelet", "/var/log",
-		root + "/containerd", root + "/kubelet", root + "/logs", root + "/manifests",
-		// Log collectors mount Docker's logs too, and store their positions in the logs, which backups omit.
-		"/var/lib/docker/containers", "/var/lib/filebeat-data", "/var/lib/otelcol", "/var/lib/vector",
-	}
-	return !hostvolume.IsData(&corev1.HostPathVolumeSource{Path: path}) ||
-		slices.Contains(parents, path) || slices.ContainsFunc(trees, func(tree string) bool { return within(path, tree) })
-}

@@ -16,6 +16,9 @@ import (
 // excludedSuffix ends the reason of an omission that the operator has chosen, in the backups of all releases.
 const excludedSuffix = " excludes it"
 
+// unannotatedPrefix begins the reason of a hostPath volume that is neither included nor excluded.
+const unannotatedPrefix = "it is a hostPath volume, and its pod has no annotation "
+
 // Omissions returns what the operator has excluded of a target, for the index of a backup.
 func (t Target) Omissions() (omitted []claimdata.Omission) {
 	if t.IsExcluded() {
@@ -42,7 +45,7 @@ func (g Gap) Omission(isScheduled bool) claimdata.Omission {
 		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume of one file; scheduled backups include only directories"}
 	}
 	if isScheduled {
-		return claimdata.Omission{Path: g.Path, Reason: "it is a hostPath volume, and its pod has no annotation " + g.Annotation}
+		return claimdata.Omission{Path: g.Path, Reason: unannotatedPrefix + g.Annotation}
 	}
 	return claimdata.Omission{Path: g.Path, Reason: "it is a pod's own hostPath volume; only scheduled backups include those, if the pod has the annotation " + g.Annotation}
 }

@@ -125,7 +125,9 @@ func (s *State) OmitHostPaths(included []*claimdata.Volume) {
 	volumes := slices.SortedFunc(slices.Values(s.Host.Volumes), hostvolume.Compare)
 	node := coverage.Node{HostVolumes: volumes, RootDir: s.Index.RootDir, Host: claimdata.Host{}}
 	for _, gap := range node.Gaps(targets) {
-		s.Index.Omitted = append(s.Index.Omitted, gap.Omission(false))
+		if gap.IsMissing {
+			s.Index.Omitted = append(s.Index.Omitted, gap.Omission(false))
+		}
 	}
 }
 

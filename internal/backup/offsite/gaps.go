@@ -29,6 +29,16 @@ func withoutSettledGaps(parts []Part, r Requests) []Part {
 	return slices.DeleteFunc(slices.Clone(parts), func(p Part) bool { return p.isGap() && r.settle(p, parts) })
 }
 
+// withoutInnerGaps returns the parts of a backup, except the volumes inside another volume that is a gap. The remedy for
+// the outer volume usually covers them. If it does not, they appear again.
+func withoutInnerGaps(parts []Part) []Part {
+	return slices.DeleteFunc(slices.Clone(parts), func(inner Part) bool {
+		return inner.isGap() && slices.ContainsFunc(parts, func(outer Part) bool {
+			return outer.Gap == coverage.Unannotated && strings.HasPrefix(inner.Name, outer.Name+"/")
+		})
+	})
+}
+
 func gapProblem(p Part) health.Problem {
 	problem := health.Problem{Code: health.HostPathNotBackedUp, Severity: health.Warning}
 	switch p.Gap {

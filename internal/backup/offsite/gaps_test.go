@@ -38,3 +38,11 @@ func TestGapsFollowThePresentAnnotations(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheOuterGapIsReported(t *testing.T) {
+	gap := func(path string) Part { return PartOfGap(coverage.Gap{Path: path, Kind: coverage.Unannotated}) }
+	want := []Part{gap("/srv/media"), gap("/srv/media2"), {Name: "/srv/media/config", Mode: "live"}}
+	if got := withoutInnerGaps(append(slices.Clone(want), gap("/srv/media/tv"))); !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

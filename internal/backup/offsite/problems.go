@@ -22,7 +22,7 @@ const catchUpTime = 15 * time.Minute
 // Problems reports the backups that have failed, are overdue or are incomplete. claims are all claims of the node.
 func (s *Scheduler) Problems(claims []*v1.PersistentVolumeClaim, requests Requests) []health.Problem {
 	status, last := s.state()
-	status.Parts = withoutSettledGaps(status.Parts, requests)
+	status.Parts = withoutInnerGaps(withoutSettledGaps(status.Parts, requests))
 	return problems(s.cfg.Schedule, status, last, claims, time.Now())
 }
 

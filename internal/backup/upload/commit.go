@@ -131,7 +131,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		}
 	}
 	for _, gap := range covered.Gaps {
-		if !named.Has(gap.Path) {
+		if gap.IsMissing && !named.Has(gap.Path) {
 			c.omit(gap.Omission(true))
 		}
 	}

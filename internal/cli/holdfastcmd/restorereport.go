@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -74,8 +75,11 @@ func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines
 }
 
 // isLeftOut reports whether the restore of the selected volumes replaces a volume neither by itself nor as a part of
-// a host directory.
+// a host directory. A path that needs no backup, such as /var/log, is never left out.
 func isLeftOut(index archive.Index, name string, selected []string) bool {
+	if filepath.IsAbs(name) && !pathclass.OnNode(name, index.RootDir).NeedsBackup() {
+		return false
+	}
 	return !index.Has(name) && !slices.Contains(selected, index.Enclosing(name))
 }
 

@@ -14,7 +14,7 @@ import (
 func List(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
 	writable := mountedWritable(spec)
 	for _, v := range spec.Volumes {
-		if v.HostPath == nil || (!isPersistent(v.HostPath) && !IsData(v.HostPath)) {
+		if v.HostPath == nil || !isPersistent(v.HostPath) {
 			continue
 		}
 		mode := annotations[wellknown.BackupVolumePrefix+v.Name]

@@ -3,12 +3,12 @@ package hostvolume
 
 import (
 	"cmp"
-	"path"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // A Volume is a hostPath volume that survives a reboot.
@@ -26,18 +26,22 @@ func Compare(a, b Volume) int {
 	return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Excluded, b.Excluded))
 }
 
+// ClassOf returns the class of a hostPath volume. A type that only a device or a socket can have overrides the path.
+func ClassOf(source *corev1.HostPathVolumeSource) pathclass.Class {
+	switch ptr.Deref(source.Type, corev1.HostPathUnset) {
+	case corev1.HostPathCharDev, corev1.HostPathBlockDev:
+		return pathclass.Device
+	case corev1.HostPathSocket:
+		return pathclass.System
+	default:
+		return pathclass.Of(source.Path)
+	}
+}
+
 // isPersistent reports whether a volume is a file or a directory that survives a reboot.
 func isPersistent(source *corev1.HostPathVolumeSource) bool {
-	special := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev, corev1.HostPathBlockDev}
-	if slices.Contains(special, ptr.Deref(source.Type, corev1.HostPathUnset)) {
-		return false
-	}
-	for _, volatile := range []string{"/dev/", "/proc/", "/sys/", "/run/", "/var/run/"} {
-		if strings.HasPrefix(path.Clean(source.Path)+"/", volatile) {
-			return false
-		}
-	}
-	return true
+	isSocket := ptr.Deref(source.Type, corev1.HostPathUnset) == corev1.HostPathSocket
+	return !isSocket && ClassOf(source) != pathclass.Device && !pathclass.IsVolatile(source.Path)
 }
 
 // mountedWritable returns the names of the volumes that a container can write.

@@ -71,7 +71,7 @@ func (s *source) locate(subPath string) Location {
 	}
 
 	part := corev1.HostPathVolumeSource{Path: path.Join(top, subPath), Type: s.volume.HostPath.Type}
-	if !hostvolume.IsData(&part) && ptr.Deref(part.Type, "") != corev1.HostPathBlockDev {
+	if !hostvolume.ClassOf(&part).IsData() && ptr.Deref(part.Type, "") != corev1.HostPathBlockDev {
 		return ""
 	}
 	return HostPath(part.Path)

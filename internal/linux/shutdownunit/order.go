@@ -15,6 +15,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // maxUnitName is systemd's limit on the length of a unit's name.
@@ -136,10 +137,10 @@ func enclosingUnit(cgroups string) string {
 func mountUnits(table []*mountinfo.Info, ownDir string) []string {
 	var units []string
 	for _, m := range table {
-		isBelow := func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") }
+		isOfNode := strings.HasPrefix(m.Mountpoint, ownDir+"/") || pathclass.Of(path.Dir(m.Mountpoint)) == pathclass.Node
 		isBindMount := m.Root != "/" && m.FSType != "btrfs" // A subvolume looks like a bind mount.
 		isVirtual := slices.Contains([]string{"tmpfs", "overlay", "nsfs"}, m.FSType)
-		if isBindMount || isVirtual || slices.ContainsFunc([]string{ownDir, "/dev", "/proc", "/sys", "/var/lib/kubelet"}, isBelow) {
+		if isBindMount || isVirtual || isOfNode || pathclass.IsKernel(m.Mountpoint) {
 			continue
 		}
 		name := unit.UnitNamePathEscape(m.Mountpoint)

@@ -35,6 +35,7 @@ func TestMountUnits(t *testing.T) {
 		{"an automount point", "/nas", "/", "autofs", []string{"nas.automount", "nas.mount"}},
 		{"the node's own disk", "/var/lib/node", "/", "xfs", []string{"var-lib-node.mount"}},
 		{"a pod's volume", "/var/lib/node/kubelet/pods/1/volumes/a", "/", "nfs4", nil},
+		{"a disk for logs", "/var/log", "/", "ext4", []string{"var-log.mount"}},
 		{"a bind mount", "/var/log/pods", "/var/lib/node/logs", "ext4", nil},
 		{"another runtime's container", "/var/lib/docker/overlay2/1/merged", "/", "overlay", nil},
 		{"the kernel's files", "/sys/fs/cgroup", "/", "cgroup2", nil},

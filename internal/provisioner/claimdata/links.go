@@ -12,10 +12,9 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
@@ -126,7 +125,7 @@ func (s *Session) writableDirs() []string {
 		dirs = append(dirs, string(pool))
 	}
 	for _, path := range slices.Concat(s.writable, s.writableByObjects) {
-		if hostvolume.IsData(&corev1.HostPathVolumeSource{Path: path}) {
+		if class := pathclass.Of(path); class.IsData() || class == pathclass.Node {
 			dirs = append(dirs, s.confine(path))
 		}
 	}

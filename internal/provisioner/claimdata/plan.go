@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -482,7 +483,7 @@ const wipeRemedy = `give its data up by deleting the claim, which wipes the disk
 // checkReplaceable returns an error for a directory whose content is never replaced.
 func checkReplaceable(c *Change) error {
 	v := c.Volume
-	if slices.Contains([]string{"/", "/etc", "/usr", "/var", "/var/lib"}, c.at.path) {
+	if pathclass.IsEssential(c.at.path) {
 		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract FILE PATH"`, v.Path)
 	}
 	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {

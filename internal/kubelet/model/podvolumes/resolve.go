@@ -156,7 +156,7 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 		out.HostPathType = *source.Type
 	}
 	// A pod that requests mount propagation expects a mount to appear later, or creates that mount itself.
-	out.HostData = hostvolume.IsData(source) && !propagated(r.pod, r.volume.Name)
+	out.HostData = hostvolume.ClassOf(source).IsData() && !propagated(r.pod, r.volume.Name)
 	out.FSGroup = nil
 	return r.confine(out), nil
 }
