@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
@@ -39,8 +41,9 @@ type simAgent struct {
 
 	// applied is what desired was at the last reconcile.
 	desired, applied applier.Desired
-	// dirty is set until desired has been applied.
+	// dirty is set from desiredAt until desired has been applied.
 	dirty          bool
+	desiredAt      time.Time
 	reconciled     notify.Signal
 	held, problems []health.Problem
 }
@@ -50,6 +53,9 @@ func (w *world) startAgent() {
 	log := slog.New(slog.DiscardHandler)
 	pins := pinning.New(pinning.Config{Enabled: true, Kubelet: simImages{w}, Pods: simCore{w: w}, Log: log})
 	cluster := &rollout.Cluster{Client: simClient{w: w}, PortConflicts: w.portConflicts, LogTail: func(context.Context, health.Problem) string { return "" }}
+	if w.host != nil {
+		cluster.Client = storyClient{simClient{w: w}}
+	}
 	g.Controller = New(Config{
 		Cluster: cluster,
 		Checks: preflight.New(preflight.Config{
@@ -68,6 +74,11 @@ func (w *world) startAgent() {
 		AppliedFile: filepath.Join(w.dir, "applied.json"),
 		Automatic:   w.automatic,
 		Log:         log,
+		Rescan:      func(context.Context) error { return nil },
+		CheckHostPath: func(_ context.Context, path string) error {
+			defer w.lock()()
+			return w.host.checkMounted(path)
+		},
 		Report: func(held []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
 			g.held = held
@@ -191,6 +202,7 @@ func (s simApplier) Update(desired applier.Desired) {
 	if g.survives() && !desired.Equal(g.desired) {
 		g.desired = desired
 		g.dirty = true
+		g.desiredAt = time.Now()
 	}
 }
 
@@ -232,11 +244,13 @@ func (g *simAgent) reconcile() {
 		if g.desired.Frozen.Has(d.Key) {
 			continue
 		}
-		a := w.app(d.Key.Name)
 		switch obj := d.Object.(type) {
 		case *v1.ConfigMap:
-			a.config = obj
+			w.app(obj.Name).config = obj
+		case *v1.PersistentVolumeClaim:
+			w.host.provision(obj)
 		case *appsv1.Deployment:
+			a := w.app(obj.Name)
 			if obj.Name != a.name {
 				a.worker = obj
 				break
@@ -246,6 +260,8 @@ func (g *simAgent) reconcile() {
 				a.deployment = new(*obj)
 				a.deployment.UID = types.UID(a.name)
 				a.deployment.Generation = 1
+				// The real applier needs only milliseconds, and the API has whole seconds.
+				a.deployment.CreationTimestamp = metav1.NewTime(g.desiredAt.Truncate(time.Second))
 			} else if !bytes.Equal(w.applied[d.Key], d.Written) || (*a.deployment.Spec.Replicas != *obj.Spec.Replicas && setsReplicas(d)) {
 				a.deployment.Spec.Template.Spec = obj.Spec.Template.Spec
 				if setsReplicas(d) {
@@ -258,7 +274,8 @@ func (g *simAgent) reconcile() {
 	}
 
 	for key := range w.applied {
-		if _, isDesired := rollout.Find(g.desired.Documents, key); !isDesired && !g.desired.Frozen.Has(key) {
+		_, isDesired := rollout.Find(g.desired.Documents, key)
+		if !isDesired && !g.desired.Frozen.Has(key) && key.Kind != "PersistentVolumeClaim" {
 			a := w.app(key.Name)
 			a.require(a.absent, "rule 1: only an application without files is pruned")
 			a.config = nil

@@ -98,8 +98,8 @@ func (a *simApp) rollOut() {
 	}
 	d := a.deployment
 	if d != nil && d.Status.ObservedGeneration < d.Generation {
-		c := d.Spec.Template.Spec.Containers[0]
-		hash := sha256.Sum256(fmt.Append(nil, d.Spec.Template.Annotations, c.Image, c.Args, c.Ports, mountOf(&d.Spec.Template.Spec), movedDirsOf(&d.Spec.Template.Spec)))
+		template, _ := json.Marshal(d.Spec.Template) // cannot fail for an object of the API
+		hash := sha256.Sum256(template)
 		d.Annotations = map[string]string{revisionAnnotation: fmt.Sprintf("%.4x", hash)}
 		d.Status.ObservedGeneration = d.Generation
 	}
@@ -136,6 +136,9 @@ func (a *simApp) newPod(hash string) *simPod {
 	p.Spec = a.deployment.Spec.Template.Spec
 	p.Status.Phase = v1.PodPending
 	p.wait("ContainerCreating", tick)
+	if a.w.host != nil {
+		p.startAt = time.Now() // so that a story shows each pod, however soon it is replaced
+	}
 	a.require(a.w.agent.cfg.Pins.Admit(a.w.t.Context(), &p.Pod, nil) == nil, "a pod is admitted")
 	return p
 }
@@ -147,7 +150,7 @@ func (a *simApp) syncPod(p *simPod) {
 		a.lastFailedStart = running.StartedAt.Time
 		p.crashes++
 		p.exit("Error", retry.Backoff(p.crashes, 10*time.Second, 5*time.Minute))
-	case running == nil && !time.Now().Before(p.startAt):
+	case running == nil && !time.Now().Before(p.startAt) && (a.w.host == nil || a.mayStart(p)):
 		a.startContainer(p)
 	}
 }

@@ -51,8 +51,12 @@ func replicasOf(r *revision.Revision) int32 {
 func (a *simApp) onStart(p *simPod) {
 	args := p.Spec.Containers[0].Args
 	a.logf("pod %s starts %v, build %d, MODE=%s", p.Name, args, slices.Index(a.images, p.image)+1, a.config.Data["MODE"])
-	a.checkStartsWithData(p)
-	a.checkHasRecords(p)
+	if a.w.host != nil {
+		a.narrateStart(p)
+	} else {
+		a.checkStartsWithData(p)
+		a.checkHasRecords(p)
+	}
 	if a.stateful && a.proved != nil && a.record.Active.Number != a.proved.Number {
 		isActive := slices.Equal(args, argsOf(a.record.Active)) && p.image.digest == a.digestOf(a.record.Active)
 		isProved := slices.Equal(args, argsOf(a.proved)) && p.image.digest == a.digestOf(a.proved)
@@ -84,8 +88,10 @@ func (a *simApp) onSave(r *revision.Record) {
 	case r.Phase == revision.Failed && old.Phase != revision.Failed:
 		a.checkFailure()
 	}
-	if moved {
+	if moved && a.w.host == nil {
 		a.checkLeftBehind(r.Active)
+	}
+	if moved {
 		a.appliedAt = time.Now()
 	}
 	if r.Trial == nil {

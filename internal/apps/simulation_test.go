@@ -48,6 +48,7 @@ func histories(t *testing.T) uint64 {
 //	simmove_test.go    moves of two volumes, and the commands for single workloads
 //	simagent_test.go   the agent, which can be killed before any write, with its applier and store
 //	simnode_test.go    pods, images and the registry; simapi_test.go: the API
+//	stories_test.go    written histories on the same node, which show the rules for data
 //
 // A failure prints its history, and -run 'TestSimulation/^17$' repeats the events of one.
 // Only the first 200 exist, unless HOLDFAST_HISTORIES sets their number; CI runs 2,000.
@@ -113,6 +114,8 @@ type world struct {
 	*simulation
 	t                          *testing.T
 	automatic, restartOnChange bool
+	// host is nil unless the history is a story.
+	host *storyHost
 
 	// mu guards the fields below. The test's goroutine holds it except while it waits for the agent.
 	mu           sync.Mutex
@@ -152,6 +155,8 @@ type simApp struct {
 	podCount int
 	// disks counts the moves.
 	disks int
+	// story replaces the volumes in files if the history is a story.
+	story storyFiles
 
 	ledger
 }
@@ -286,6 +291,11 @@ func (w *world) restartAgent() {
 }
 
 func (w *world) reboot() {
+	w.stopContainers()
+	w.restartAgent()
+}
+
+func (w *world) stopContainers() {
 	for _, a := range w.apps {
 		for _, p := range a.pods {
 			p.crashes = 0
@@ -295,7 +305,6 @@ func (w *world) reboot() {
 			}
 		}
 	}
-	w.restartAgent()
 }
 
 // scan passes the files to the agent.
@@ -315,6 +324,10 @@ func (w *world) scan() {
 }
 
 func (a *simApp) documents() []manifest.Document {
+	if a.w.host != nil {
+		return a.storyDocuments()
+	}
+
 	annotations := map[string]string{}
 	if a.policy != rollout.IfSafe {
 		annotations[rollout.PolicyAnnotation] = string(a.policy)
