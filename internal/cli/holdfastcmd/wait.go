@@ -1,7 +1,9 @@
 package holdfastcmd
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -52,28 +54,33 @@ is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, a
 			}
 
 			w := &waiter{node: client, names: names, commit: commit, progress: cmd.ErrOrStderr(), fixedTimeout: cmd.Flags().Changed("timeout")}
-			result, err := w.wait(cmd.Context(), timeout)
-			if err != nil {
-				return err
-			}
-			apps := result.shown
-			if format == cli.JSON || format == cli.YAML {
-				apps = result.apps
-			}
-			if err := nodeview.PrintOutcomes(cmd.OutOrStdout(), apps, result.problems, format, time.Now()); err != nil {
-				return err
-			}
-			for _, p := range result.outdated {
-				fmt.Fprintln(cmd.ErrOrStderr(), "Warning: "+cli.Visible(p.String()))
-			}
-			if result.failed {
-				return &exitError{code: exitProblems}
-			}
-			return nil
+			return w.run(cmd.Context(), timeout, cmd.OutOrStdout(), format)
 		},
 	}
 	cmd.Flags().StringVar(&commit, "commit", "", "hash of the manifest repository's commit to wait for")
 	cli.DurationVar(cmd.Flags(), &timeout, "timeout", 15*time.Minute, "how long to wait; 0 means no limit")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	return cmd
+}
+
+// run waits, and prints the outcome. Its error determines the exit code.
+func (w *waiter) run(ctx context.Context, timeout time.Duration, out io.Writer, format cli.Format) error {
+	result, err := w.wait(ctx, timeout)
+	if err != nil {
+		return err
+	}
+	apps := result.shown
+	if format == cli.JSON || format == cli.YAML {
+		apps = result.apps
+	}
+	if err := nodeview.PrintOutcomes(out, apps, result.problems, format, time.Now()); err != nil {
+		return err
+	}
+	for _, p := range result.outdated {
+		fmt.Fprintln(w.progress, "Warning: "+cli.Visible(p.String()))
+	}
+	if result.failed {
+		return &exitError{code: exitProblems}
+	}
+	return nil
 }

@@ -136,12 +136,8 @@ func TestWait(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var progress strings.Builder
 				w := &waiter{node: &scriptedNode{began: time.Now(), states: test.states}, names: strings.Fields(test.apps), commit: test.commit, progress: &progress}
-				o, err := w.wait(t.Context(), 5*time.Minute)
-				got := exitCode(err)
-				if o.failed {
-					got = exitProblems
-				}
-				if got != test.want {
+				err := w.run(t.Context(), 5*time.Minute, t.Output(), "")
+				if got := exitCode(err); got != test.want {
 					t.Errorf("got exit code %d (%v), want %d", got, err, test.want)
 				}
 
