@@ -187,9 +187,9 @@ func (n *node) addObjects(ctx context.Context, in *rules.Input) error {
 	return nil
 }
 
-// changeProblems returns the problems of the node's settings and of a failed upgrade.
+// changeProblems returns the problems of the node's settings, of a new time zone and of a failed upgrade.
 func (e *environment) changeProblems(ctx context.Context) []health.Problem {
-	return slices.Concat(e.settingsChecker.Problems(ctx), upgrade.DefaultState.Problems(e.in))
+	return slices.Concat(e.settingsChecker.Problems(ctx), e.timeZoneProblems(), upgrade.DefaultState.Problems(e.in))
 }
 
 // storageMetrics returns the usage of claims and the growth of the node's disk, as far as the

@@ -3,9 +3,12 @@
 package e2e
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/podman"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A nestedNode is a node on a booted host or in a container, which only a shell there can reach.
@@ -142,4 +146,29 @@ func TestRemedyOfOverlappingRoute(t *testing.T) {
 	n.up()
 	n.eventually("the pod serves", w.lan.serves(hostAddress+":8000", "from web"))
 	n.awaitEnd(health.PodNetworkBlocked, "")
+}
+
+func TestNewTimeZoneIsReported(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "unshare")
+	n := newNode(t)
+	zone := filepath.Join(t.TempDir(), "zone")
+	setOffset := func(hours uint32) {
+		// RFC 8536: a header whose counts announce one type of local time and four bytes of names, and then those.
+		data := append([]byte("TZif"), make([]byte, 32)...)
+		for _, n := range []uint32{1, 4, hours * 3600} {
+			data = binary.BigEndian.AppendUint32(data, n)
+		}
+		testkit.Must(t, os.WriteFile(zone, append(data, "\x00\x00ABC\x00"...), 0o644))
+	}
+	setOffset(1)
+	if out, err := n.upAfter("--mount", "unset TZ; mount --bind "+zone+" /etc/localtime", "--api-port", "0", "--kubelet-port", "0"); err != nil {
+		t.Fatalf("holdfast up: %v\n%s", err, out)
+	}
+	if p, err := n.problemOf(health.SettingsPending, ""); err == nil {
+		t.Errorf("before the change: %+v", p)
+	}
+
+	setOffset(9)
+	n.contains(n.awaitProblem(health.SettingsPending, "").Message, "time zone", "(+01:00) in place of ABC (+09:00)")
 }

@@ -35,7 +35,7 @@ const (
 	// The node's settings, or a file that they name, have become invalid since its start.
 	SettingsInvalid Code = "SettingsInvalid"
 
-	// The node's settings have been edited, and apply at its next restart.
+	// The node's settings or the host's time zone have changed, and apply at the node's next restart.
 	SettingsPending Code = "SettingsPending"
 
 	// A size, a credential or a variable of an env file is valid, but probably not what its author meant.
