@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"os"
 	"slices"
 	"sync"
@@ -20,6 +19,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
+// rereadInterval is the time between two attempts to read a firewall that was unreadable. The usual cause lasts: nft
+// is missing, or older than the nft that has written the rules.
+const rereadInterval = 10 * time.Minute
+
 // A networkReconciler repairs the pod network after other software has changed the host's network,
 // and reports what it cannot repair. One goroutine at a time uses it.
 type networkReconciler struct {
@@ -34,6 +37,9 @@ type networkReconciler struct {
 	// failed is set if the last reconcile had an error. An error is reported only in the second reconcile in
 	// a row: a single error is usually a race with a pod that stops or a firewall that reloads.
 	failed bool
+	// unreadable is set if the last reconcile could not read the host's firewall. That too is reported only in the
+	// second reconcile in a row.
+	unreadable bool
 	// portless is true for the IDs of the sandboxes that are known to have no host ports.
 	portless map[string]bool
 }
@@ -64,6 +70,9 @@ func (r *networkReconciler) run(ctx context.Context, changed <-chan struct{}, do
 		var again <-chan time.Time
 		if done {
 			attempts = 0
+			if r.unreadable {
+				again = time.After(rereadInterval)
+			}
 		} else {
 			attempts++
 			again = time.After(retry.Backoff(attempts, time.Second, maxBackoff))
@@ -112,15 +121,29 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 	check("restore host ports", err)
 	check("update the interfaces of pods", r.updatePods())
 	problems = append(problems, r.detachments.problems(r.cfg.Bridge)...)
+	conflicts, err := r.conflictingRoutes()
+	check("check the host's routes", err)
+
 	inZone := errZone == nil
-	found, err := r.diagnose(ctx, inZone)
-	check("check the host's firewall and routes", err)
+	blocks, errFirewall := r.blockingRules(ctx, inZone)
+	problems = slices.Concat(problems, conflicts, blocks)
+	if errFirewall != nil && r.unreadable {
+		problems = append(problems, health.Problem{
+			Code:     health.PodNetworkFailed,
+			Severity: health.Warning,
+			Message:  "cannot read the host's firewall, so the node cannot tell whether it blocks pods: " + errFirewall.Error(),
+			Hint:     "if pods have no network, make the firewall accept the interfaces named hf-*; the check needs an nft that is as new as the host's",
+		})
+	}
+	needsSecondRead := errFirewall != nil && !r.unreadable
+
 	if ctx.Err() == nil {
-		r.report(append(problems, found...))
+		r.report(problems)
 	}
 	r.failed = failed
+	r.unreadable = errFirewall != nil
 	// The kernel sends no notification when a network manager stops managing an interface.
-	return !failed && !pending && !r.detachments.recur()
+	return !failed && !pending && !needsSecondRead && !r.detachments.recur()
 }
 
 // updatePods gives new and running pods the MTU of the uplink, the host's outgoing interface. It also
@@ -146,11 +169,9 @@ func (r *networkReconciler) updatePods() error {
 	return r.repairPorts(mtu)
 }
 
-// diagnose finds the routes and firewall rules of other software that cut pods off. inZone is false if
-// the bridge could not be added to its firewalld zone.
-func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health.Problem, error) {
-	var problems []health.Problem
-	conflicts, errConflicts := r.net.Conflicts()
+// conflictingRoutes finds the routes of other software that cut pods off.
+func (r *networkReconciler) conflictingRoutes() (problems []health.Problem, _ error) {
+	conflicts, err := r.net.Conflicts()
 	for _, conflict := range conflicts {
 		problems = append(problems, health.Problem{
 			Code:     health.PodNetworkBlocked,
@@ -159,13 +180,18 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 			Hint:     `run "holdfast down" and start the node with another podCIDR, or with none for a free one`,
 		})
 	}
+	return problems, err
+}
 
+// blockingRules finds the firewall rules of other software that cut pods off. inZone is false if the bridge could
+// not be added to its firewalld zone.
+func (r *networkReconciler) blockingRules(ctx context.Context, inZone bool) (problems []health.Problem, _ error) {
 	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink(), Tables: r.net.Tables}
 	if len(r.net.AgentPorts) > 0 {
 		network.APIPort = r.net.AgentPorts[0]
 	}
 
-	blocks, errBlocks := hostfirewall.Check(ctx, network)
+	blocks, err := hostfirewall.Check(ctx, network)
 	for _, b := range blocks {
 		hint := b.Remedy()
 		if b.Chain.IsFirewalld() && inZone {
@@ -174,7 +200,7 @@ func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]health
 		}
 		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})
 	}
-	return problems, errors.Join(errConflicts, errBlocks)
+	return problems, err
 }
 
 func (r *networkReconciler) report(problems []health.Problem) {

@@ -13,8 +13,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/fakes/logind"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // hostPortPod is a pod named web of the demo server, on port 8000 of the host.
@@ -131,6 +133,26 @@ func TestNftablesFirewall(t *testing.T) {
 		w.host.run(t, remedy)
 		n.eventually("every path works after "+remedy, connected)
 	}
+}
+
+// TestUnreadableFirewall gives the node an nft that crashes, as an old one does on the sets of a newer one.
+func TestUnreadableFirewall(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "nft")
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	dir := t.TempDir()
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\nkill -KILL $$"), 0o755))
+	n.env = append(n.env, "PATH="+dir+":"+os.Getenv("PATH"))
+	n.holdfast("down")
+	n.up()
+
+	w.host.run(t, "nft 'add table inet site; add chain inet site input { type filter hook input priority 0; }'")
+	if p := n.awaitProblem(health.PodNetworkFailed, ""); p.Severity != health.Warning || !strings.Contains(p.Message, "cannot read") {
+		t.Errorf("got %+v, want a warning", p)
+	}
+	w.host.run(t, "nft delete table inet site")
+	n.awaitEnd(health.PodNetworkFailed, "")
 }
 
 // A firewalld is Debian's daemon on an isolated host, with a private bus, /run and configuration.
