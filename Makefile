@@ -31,6 +31,7 @@ PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubele
 # Earlier releases, which tests upgrade from.
 RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0 v0.8.0 v0.9.0 v0.10.0)
 AS_ROOT     := $(filter 0,$(shell id -u))
+ON_DEBIAN   := $(shell grep -sx ID=debian /etc/os-release)
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
@@ -113,8 +114,12 @@ unlink = [[ $$(readlink $(LINK)) != '$(abspath $(BIN))/holdfast' ]] || rm -f $(L
 
 ## ---- Images and packages
 
-images: $(addons) $(BIN)/holdfast runtime ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
+images: $(addons) $(BIN)/holdfast runtime $(if $(ON_DEBIAN),$(BIN)/nft) ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev'
+
+# The nft of the node's image; hack/images/nft.go gives the reason.
+$(BIN)/nft:
+	@SUITE=trixie ./hack/sysroot $$($(GO) env GOARCH) $@ nftables
 
 charts: ## package the Helm charts in bin/charts, with the version and the images of "make images" (REGISTRY=, TAG=)
 	@rm -rf $(BIN)/charts
@@ -153,7 +158,7 @@ build-linux-%: sysroot = $(abspath $(BIN))/linux-$*/sysroot
 build-linux-%:
 	@./hack/sysroot $* $(sysroot) libseccomp-dev $$(CGO_ENABLED=0 $(GO) run ./hack/images -packages)
 	@GOARCH=$* CC=$(triplet-$*)-gcc SYSROOT=$(sysroot) CGO_LDFLAGS=-L$(sysroot)/usr/lib/$(triplet-$*) \
-		$(MAKE) --no-print-directory BIN=$(BIN)/linux-$* build
+		$(MAKE) --no-print-directory BIN=$(BIN)/linux-$* --always-make build $(BIN)/linux-$*/nft
 
 triplet-amd64 := x86_64-linux-gnu
 triplet-arm64 := aarch64-linux-gnu
@@ -227,7 +232,7 @@ silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check 
 FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,kubeadm kube-proxy coredns))
 
 # The guest is installed from the host's Debian release, and runs the host's binaries.
-conformance: GUEST ?= $(if $(and $(shell grep -sx ID=debian /etc/os-release),$(filter amd64,$(HOST_ARCH))),listed,none)
+conformance: GUEST ?= $(if $(and $(ON_DEBIAN),$(filter amd64,$(HOST_ARCH))),listed,none)
 conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' $(if $(RESUME),-resume)
 

@@ -83,6 +83,12 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 	if err := tools.addPackages(ctx, nodePackages, nodeTools); err != nil {
 		return nil, err
 	}
+	// "make" unpacks that tree on Debian. On another host, the image has the host's nft.
+	if _, err := os.Stat(filepath.Join(from.bin, "nft")); err == nil {
+		if err := replaceNFT(ctx, files, filepath.Join(from.bin, "nft")); err != nil {
+			return nil, fmt.Errorf("add a newer nft: %w", err)
+		}
+	}
 	// The scripts of the packages would create the rest.
 	for _, name := range []string{"iptables", "iptables-save", "iptables-restore", "ip6tables", "ip6tables-save", "ip6tables-restore"} {
 		files["/usr/sbin/"+name] = symlink("xtables-nft-multi")

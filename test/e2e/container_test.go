@@ -78,6 +78,7 @@ func TestContainer(t *testing.T) {
 	inside("kubectl get nodes -o jsonpath='{..capacity.memory} {..capacity.cpu}'", "1500Mi 1500m")
 	inside("kubectl top pods", "notes")
 	inside("test -f /etc/localtime && TZ=:/etc/localtime date +%Z%z", "UTC+0000")
+	inside("nft --version && nft --json list ruleset >/dev/null", "v1.1.")
 	engine.Run("healthcheck", "run", "node")
 
 	t.Log("a kubeconfig for the port that the engine has chosen")
