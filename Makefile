@@ -178,7 +178,10 @@ test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) #
 
 test-soak: deps-test ## random seeds, race detector, fault sweeps, fuzzing and conformance: hours (root)
 	@./test/runner/run seeds
-	@$(MAKE) -k -j1 race test-skew test-upstream faults ageing long silence lifetime fuzz guest-arm64 guest-small conformance
+	@$(MAKE) -k -j1 test-repeat race test-skew test-upstream faults ageing long silence lifetime fuzz guest-arm64 guest-small conformance
+
+test-repeat: deps-smoke $(BIN)/holdfast runtime $(BIN)/tools/kubectl ## the unit tests three times and the smoke set ten times, shuffled, on a busy host; counts each test's failures (root)
+	@./test/runner/run repeat
 
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
