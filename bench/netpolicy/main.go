@@ -17,13 +17,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	v1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 )
 
@@ -83,7 +83,7 @@ func measure(ctx context.Context, size, changes int) (policies, labels []time.Du
 	enforcer, err := netpolicy.New(netpolicy.Config{
 		ID: instanceID, Bridge: bridge, Subnets: []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")},
 		API: netip.MustParseAddrPort("10.77.0.1:6443"), APIClusterIP: netip.MustParseAddr("10.96.0.1"),
-		Client: client, APIFailed: func() bool { return false }, Runtime: runtime{size}, Report: func([]*networkingv1.NetworkPolicy, error) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Client: client, APIFailed: func() bool { return false }, Runtime: runtime{size}, Report: func(error) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
 		return nil, nil, err
@@ -113,15 +113,26 @@ func measure(ctx context.Context, size, changes int) (policies, labels []time.Du
 	return policies, labels, err
 }
 
-// timeToCommit returns the time from the start of change to the kernel's next nftables transaction.
+// timeToCommit returns the time from the start of change to the activation of other rules.
 func timeToCommit(ctx context.Context, change func() error) (time.Duration, error) {
 	time.Sleep(150 * time.Millisecond) // lets the enforcer finish the previous change
-	before, start := iptables.CurrentGeneration(), time.Now()
+	before, start := activeRevision(), time.Now()
 	if err := change(); err != nil {
 		return 0, err
 	}
-	for iptables.CurrentGeneration() == before && ctx.Err() == nil {
+	for activeRevision() == before && ctx.Err() == nil {
 		time.Sleep(500 * time.Microsecond)
 	}
 	return time.Since(start), ctx.Err()
+}
+
+// activeRevision returns the comment that identifies the active rules, or "" if there are none.
+func activeRevision() string {
+	var conn nftables.Conn
+	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: hostfirewall.TablePrefix + instanceID}
+	rules, _ := conn.GetRules(table, &nftables.Chain{Name: "forward"}) // the table may not exist yet
+	if len(rules) == 0 {
+		return ""
+	}
+	return string(rules[0].UserData)
 }

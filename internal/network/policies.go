@@ -44,34 +44,10 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 		Client:       client,
 		APIFailed:    cfg.APIFailed,
 		Runtime:      runtimeapi.NewRuntimeServiceClient(runtime),
-		Report: func(overLimit []*networkingv1.NetworkPolicy, err error) {
-			report(append(limitProblems(overLimit), policyProblems(err)...))
-		},
-		Log: cfg.Log.With("component", "netpolicy"),
+		Report:       func(err error) { report(policyProblems(err)) },
+		Log:          cfg.Log.With("component", "netpolicy"),
 	})
 	return enforcer, runtime, err
-}
-
-// limitProblems reports the first policy of each namespace that exceeds the limits.
-func limitProblems(overLimit []*networkingv1.NetworkPolicy) []health.Problem {
-	var problems []health.Problem
-	reported := map[string]bool{}
-	for _, policy := range overLimit {
-		if reported[policy.Namespace] {
-			continue
-		}
-		reported[policy.Namespace] = true
-		problems = append(problems, health.Problem{
-			Code:     health.NetworkPolicyFailed,
-			Severity: health.Error,
-			Object:   health.Object{Kind: "NetworkPolicy", Namespace: policy.Namespace, Name: policy.Name},
-			Field:    "spec",
-			Message: fmt.Sprintf("the policy isolates its pods but allows no connection, because the namespace's policies would exceed %d rules or %d peers and ports",
-				netpolicy.MaxRules, netpolicy.MaxEntries),
-			Hint: "join rules that have the same ports, use wider CIDRs and endPort, or delete policies of this namespace",
-		})
-	}
-	return problems
 }
 
 func policyProblems(err error) []health.Problem {

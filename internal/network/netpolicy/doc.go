@@ -2,7 +2,7 @@
 //
 // The rules are in one nftables table, "inet holdfast-ID", drawn in render.go. A packet must pass
 // every table, so no rule of the host's firewall overrides them, and they apply while the agent is
-// stopped. Each change replaces them all in one transaction.
+// stopped. Each change replaces them all atomically. Policies have no limit of size.
 //
 //	policies ── API, manifest directory ─┐
 //	labels ──── API ─────────────────────┼─► plan ─► table

@@ -33,9 +33,8 @@ type Config struct {
 	// APIFailed reports, when Run starts, whether the API will not serve.
 	APIFailed func() bool
 	Runtime   Runtime
-	// Report receives the policies that exceed the limits of their namespace, and the reason why no policy
-	// is applied, which is nil once they are.
-	Report func(overLimit []*networkingv1.NetworkPolicy, err error)
+	// Report receives the reason why the policies are not applied, or nil once they are.
+	Report func(error)
 	Log    *slog.Logger
 }
 
@@ -51,7 +50,6 @@ type Enforcer struct {
 	// The sync loop owns these.
 	session     *session // nil without policies
 	tableAbsent bool     // whether the nftables table is known to be absent
-	overLimit   []*networkingv1.NetworkPolicy
 
 	mu        sync.Mutex // guards the fields below
 	dns       netip.AddrPort
@@ -161,7 +159,7 @@ func (e *Enforcer) syncLoop(ctx context.Context) {
 		}
 		// The first failure is not reported, because it is usually a race with a firewall that reloads.
 		if failures != 1 {
-			e.cfg.Report(e.overLimit, err)
+			e.cfg.Report(err)
 		}
 		var hostChanged <-chan struct{}
 		if e.session != nil && err == nil {
@@ -190,8 +188,6 @@ func (e *Enforcer) runRound(ctx context.Context) error {
 
 func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 	policies := e.policies()
-	within, overLimit := checkLimits(policies)
-	e.overLimit = overLimit
 	if len(policies) == 0 {
 		if !e.tableAbsent {
 			err = Remove(e.cfg.ID)
@@ -207,7 +203,7 @@ func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 		}
 	}
 	e.tableAbsent = false
-	return e.session.sync(ctx, within, overLimit, dns)
+	return e.session.sync(ctx, policies, dns)
 }
 
 func (e *Enforcer) stopSession() {

@@ -1,6 +1,8 @@
 package netpolicy
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -10,6 +12,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
@@ -76,6 +79,70 @@ func TestKernelFiltersAsTheModel(t *testing.T) {
 	}
 }
 
+// TestChangeIsAtomic replaces rules that take many transactions, while a pod sends to a port that both versions
+// allow and to one that neither allows.
+func TestChangeIsAtomic(t *testing.T) {
+	const allowed, denied = 81, 83
+	k := newKernel(t)
+	k.bridge = "lo"
+	lo, err := netlink.LinkByName("lo")
+	testkit.Must(t, err)
+	testkit.Must(t, netlink.LinkSetUp(lo))
+	testkit.Must(t, netlink.AddrAdd(lo, &netlink.Addr{IPNet: netlink.NewIPNet(client4.AsSlice())}))
+
+	version := func(rules int) []ruleset {
+		policy := parsePolicy(t, "{podSelector: {}, policyTypes: [Egress], egress: [{ports: [{protocol: UDP, port: 81}, {protocol: UDP, port: 85}]}]}")
+		for _, r := range largePolicy(rules, 2).Spec.Ingress {
+			policy.Spec.Egress = slices.Insert(policy.Spec.Egress, 0, networkingv1.NetworkPolicyEgressRule{To: r.From, Ports: r.Ports})
+		}
+		return []ruleset{worldOf(policy).plan()}
+	}
+	k.mustApply(version(50))
+
+	var sockets []*net.UDPConn
+	for _, addr := range []*net.UDPAddr{{IP: client4.AsSlice()}, {Port: allowed}, {Port: denied}} {
+		conn, err := net.ListenUDP("udp", addr)
+		testkit.Must(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		testkit.Must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+		sockets = append(sockets, conn)
+	}
+	sender, open, closed := sockets[0], sockets[1], sockets[2]
+	server := netip.MustParseAddr("127.0.0.1")
+
+	// No datagram gets a reply, so none belongs to an established connection.
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		for buf := make([]byte, 1); ctx.Err() == nil; {
+			_, errDenied := sender.WriteToUDPAddrPort(buf, netip.AddrPortFrom(server, denied))
+			_, errAllowed := sender.WriteToUDPAddrPort(buf, netip.AddrPortFrom(server, allowed))
+			_, errRead := open.Read(buf)
+			if err := errors.Join(errDenied, errAllowed, errRead); err != nil {
+				t.Errorf("an allowed datagram is lost: %v", err)
+				return
+			}
+		}
+	})
+	for i := range 10 {
+		k.mustApply(version(51 + i))
+	}
+	stop()
+	wg.Wait()
+
+	// The host is not isolated, and its datagram must be the first.
+	_, err = open.WriteToUDPAddrPort([]byte("host"), netip.AddrPortFrom(server, denied))
+	testkit.Must(t, err)
+	buf := make([]byte, 4)
+	_, err = closed.Read(buf)
+	testkit.Must(t, err)
+	if string(buf) != "host" {
+		t.Error("a denied datagram has arrived")
+	}
+}
+
 // receive listens on UDP ports, and returns a function that lists the datagrams so far.
 func receive(t *testing.T, ports []uint16) func() []string {
 	t.Helper()
@@ -112,7 +179,7 @@ func (k *kernel) dropped() int {
 	k.t.Helper()
 	counters := regexp.MustCompile(`packets (\d+) .*"isolated pods"`)
 	total := 0
-	for _, match := range counters.FindAllStringSubmatch(k.nft("list chain inet holdfast-abc123 egress"), -1) {
+	for _, match := range counters.FindAllStringSubmatch(k.rules("egress"), -1) {
 		n, err := strconv.Atoi(match[1])
 		testkit.Must(k.t, err)
 		total += n

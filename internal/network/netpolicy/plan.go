@@ -1,6 +1,7 @@
 package netpolicy
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -27,8 +28,6 @@ type world struct {
 	namespaces map[string]labels.Set
 	// servers are the node's API server and DNS server, which egress rules may admit as if they were pods.
 	servers []server
-	// overLimit has the policies that isolate their pods but allow nothing. See [checkLimits].
-	overLimit []*networkingv1.NetworkPolicy
 }
 
 // A ruleset is the result of plan. It is immutable.
@@ -59,10 +58,7 @@ type rule struct {
 func (w *world) plan() ruleset {
 	r := ruleset{subnet: w.subnet, sockets: namedSockets(w.pods)}
 	for _, policy := range w.policies {
-		r.add(w.scopeOf(policy), policy.Spec.Ingress, policy.Spec.Egress)
-	}
-	for _, policy := range w.overLimit {
-		r.add(w.scopeOf(policy), nil, nil)
+		r.add(w.scopeOf(policy))
 	}
 
 	r.ingress.isolated = sortedSet(r.ingress.isolated)
@@ -71,26 +67,55 @@ func (w *world) plan() ruleset {
 	return r
 }
 
-// add isolates the pods of a policy, and allows what the given rules allow.
-func (r *ruleset) add(s scope, ingress []networkingv1.NetworkPolicyIngressRule, egress []networkingv1.NetworkPolicyEgressRule) {
+// add isolates the pods of a policy, and allows what its rules allow.
+func (r *ruleset) add(s scope) {
 	if len(s.selected) == 0 {
 		return
 	}
+	spec := s.policy.Spec
 
-	if slices.Contains(s.policy.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+	if slices.Contains(spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+		var rules []rule
+		for _, written := range spec.Ingress {
+			rules = append(rules, s.translate(written.From, written.Ports)...)
+		}
 		r.ingress.isolated = append(r.ingress.isolated, s.selected...)
-		for _, written := range ingress {
-			r.ingress.rules = append(r.ingress.rules, s.translate(written.From, written.Ports)...)
-		}
+		r.ingress.rules = append(r.ingress.rules, joinPeers(rules)...)
 	}
 
-	if slices.Contains(s.policy.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
-		r.egress.isolated = append(r.egress.isolated, s.selected...)
-		for _, written := range egress {
-			r.egress.rules = append(r.egress.rules, s.translate(written.To, written.Ports)...)
+	if slices.Contains(spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
+		var rules []rule
+		for _, written := range spec.Egress {
+			rules = append(rules, s.translate(written.To, written.Ports)...)
 		}
-		r.egress.rules = append(r.egress.rules, s.toServers(egress)...)
+		r.egress.isolated = append(r.egress.isolated, s.selected...)
+		r.egress.rules = append(r.egress.rules, joinPeers(rules)...)
+		r.egress.rules = append(r.egress.rules, s.toServers(spec.Egress)...)
 	}
+}
+
+// joinPeers joins the rules of one policy that have the same ports. A template's loop over a list of addresses
+// thus costs a packet one lookup.
+func joinPeers(rules []rule) []rule {
+	var joined []rule
+	byPorts := map[string]int{}
+	for _, r := range rules {
+		key := fmt.Sprint(r.ports)
+		i, ok := byPorts[key]
+		switch {
+		case !ok:
+			byPorts[key] = len(joined)
+			joined = append(joined, r)
+		case r.peers == nil || joined[i].peers == nil:
+			joined[i].peers = nil
+		default:
+			joined[i].peers = append(joined[i].peers, r.peers...)
+		}
+	}
+	for i := range joined {
+		joined[i].peers = mergeRanges(joined[i].peers)
+	}
+	return joined
 }
 
 // dropUnusedSockets keeps the names that a rule uses, so that the ports of other pods do not change the ruleset.

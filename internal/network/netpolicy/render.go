@@ -3,6 +3,7 @@ package netpolicy
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -21,27 +22,36 @@ import (
 const (
 	chainForward = "forward"
 	chainInput   = "input"
-	chainBridged = "bridged"
-	chainEgress  = "egress"
-	chainIngress = "ingress"
 )
 
 // maxComment is the longest comment, in bytes, that nft reads back from a saved ruleset.
 const maxComment = 128
 
-// content is the rules and sets of the table.
+// content is one revision of the table's rules and sets.
 type content struct {
 	table *nftables.Table
-	rules map[string][]*nftables.Rule // by chain
-	sets  []keySet
+	// suffix ends the names of the revision's sets and regular chains.
+	suffix                   string
+	bridged, egress, ingress string                      // the names of the regular chains
+	rules                    map[string][]*nftables.Rule // by chain
+	sets                     []keySet
 	// index finds a set by its content.
 	index map[string]*nftables.Set
 }
 
-// render translates the rulesets of all families. revision is a random text that goes into comments, so that
-// the result can be told from an older copy of the table.
+// owns reports whether a set or a regular chain belongs to the revision.
+func (c *content) owns(name string) bool { return strings.HasSuffix(name, c.suffix) }
+
+// render translates the rulesets of all families. revision is a random text that goes into names and comments, so
+// that the result can be told from an older copy of the table.
 func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) *content {
-	c := &content{table: table, rules: map[string][]*nftables.Rule{}, index: map[string]*nftables.Set{}}
+	suffix := "-" + revision
+	c := &content{
+		table: table, suffix: suffix, index: map[string]*nftables.Set{},
+		bridged: "bridged" + suffix, egress: "egress" + suffix, ingress: "ingress" + suffix,
+	}
+	c.rules = map[string][]*nftables.Rule{c.bridged: nil, c.egress: nil, c.ingress: nil}
+
 	in := matchInterface(expr.MetaKeyIIFNAME, bridge)
 	out := matchInterface(expr.MetaKeyOIFNAME, bridge)
 	for _, chain := range []string{chainForward, chainInput} {
@@ -49,10 +59,10 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 		c.add(chain, "", in, matchNeighbourDiscovery(), verdict(expr.VerdictAccept))
 	}
 
-	c.add(chainForward, "", in, out, jump(chainBridged))
-	c.add(chainForward, "", in, jump(chainEgress))
-	c.add(chainForward, "", out, jump(chainIngress))
-	c.add(chainInput, "", in, jump(chainEgress))
+	c.add(chainForward, "", in, out, jump(c.bridged))
+	c.add(chainForward, "", in, jump(c.egress))
+	c.add(chainForward, "", out, jump(c.ingress))
+	c.add(chainInput, "", in, jump(c.egress))
 
 	for _, r := range rulesets {
 		c.addHairpin(r)
@@ -62,22 +72,22 @@ func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) 
 				named[name] = slices.Concat(matchProtocol(name.protocol), c.matchSockets(sockets))
 			}
 		}
-		c.addDirection(chainEgress, r.egress, source, destination, named)
-		c.addDirection(chainIngress, r.ingress, destination, source, named)
+		c.addDirection(c.egress, r.egress, source, destination, named)
+		c.addDirection(c.ingress, r.ingress, destination, source, named)
 	}
 
 	// Every pod has a link-local address, also in an IPv4 network, and receives broadcasts.
 	// Neither kind of address identifies a pod, so both would get around its isolation.
 	const linkLocal = "fe80::/10"
 	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.egress.isolated) > 0 }) {
-		c.dropNetwork(chainEgress, source, linkLocal)
+		c.dropNetwork(c.egress, source, linkLocal)
 	}
 	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.ingress.isolated) > 0 }) {
 		const multicastIPv6, multicastAndAboveIPv4 = "ff00::/8", "224.0.0.0/3"
 		ipv4, _ := parseRange(rulesets[0].subnet.String())
 		subnetBroadcast := ipv4.last.String() + "/32"
 		for _, cidr := range []string{linkLocal, multicastIPv6, multicastAndAboveIPv4, subnetBroadcast} {
-			c.dropNetwork(chainBridged, destination, cidr)
+			c.dropNetwork(c.bridged, destination, cidr)
 		}
 	}
 	return c
@@ -122,7 +132,7 @@ func (c *content) addHairpin(r ruleset) {
 	sample := isolated[0]
 	set := c.set(nftables.Set{KeyType: nftables.MustConcatSetType(addressType(sample), addressType(sample))}, pairs)
 	match := clause{loadAddress(source, sample, 1), loadAddress(destination, sample, registerAfter(sample)), lookup(set)}
-	c.add(chainBridged, "a pod to itself", matchFamily(sample), match, verdict(expr.VerdictAccept))
+	c.add(c.bridged, "a pod to itself", matchFamily(sample), match, verdict(expr.VerdictAccept))
 }
 
 func (c *content) dropNetwork(chain string, s side, cidr string) {

@@ -109,7 +109,7 @@ func trimPod(obj any) (any, error) {
 
 // sync applies policies. If the runtime fails, it applies them to the last known sandboxes and
 // returns the error.
-func (s *session) sync(ctx context.Context, policies, overLimit []*networkingv1.NetworkPolicy, dns netip.AddrPort) error {
+func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPolicy, dns netip.AddrPort) error {
 	listCtx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	if !cache.WaitFor(listCtx, "", s.listed...) {
@@ -137,7 +137,7 @@ func (s *session) sync(ctx context.Context, policies, overLimit []*networkingv1.
 
 	var desired []ruleset
 	for _, subnet := range s.cfg.Subnets {
-		w := world{subnet: subnet, policies: policies, overLimit: overLimit, pods: podsIn(subnet, s.sandboxes), namespaces: namespaces}
+		w := world{subnet: subnet, policies: policies, pods: podsIn(subnet, s.sandboxes), namespaces: namespaces}
 		if subnet.Addr().Is4() {
 			w.servers = servers
 		}

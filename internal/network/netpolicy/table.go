@@ -2,34 +2,25 @@ package netpolicy
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/google/nftables"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-const (
-	// socketBuffer limits a transaction and its acknowledgements, in bytes. It is not allocated.
-	socketBuffer = 256 << 20
-	// kernelTimeout ends the wait for acknowledgements that the kernel omits after some errors.
-	kernelTimeout = 30 * time.Second
-	// elementsPerMessage keeps a list of elements below the 64 KiB of a netlink attribute. It is even, so that
-	// both ends of a range are in one message.
-	elementsPerMessage = 1000
-)
-
 // A table tracks the instance's nftables table.
 type table struct {
 	id, bridge string
+	// buffer is the size of a socket's buffers. Default: socketBuffer.
+	buffer int
 
 	applied []ruleset
 	// comments are the comments of the applied rules, by chain. They include a random revision, so they
@@ -43,62 +34,24 @@ func tableOf(id string) *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyINet, Name: hostfirewall.TablePrefix + id}
 }
 
-func chainsOf(t *nftables.Table) []*nftables.Chain {
-	base := func(name string, hook *nftables.ChainHook) *nftables.Chain {
-		return &nftables.Chain{
-			Table: t, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook,
-			Priority: nftables.ChainPriorityFilter, Policy: new(nftables.ChainPolicyAccept),
-		}
-	}
-	return []*nftables.Chain{
-		base(chainForward, nftables.ChainHookForward), base(chainInput, nftables.ChainHookInput),
-		{Table: t, Name: chainBridged},
-		{Table: t, Name: chainEgress},
-		{Table: t, Name: chainIngress},
-	}
-}
-
-// newConn returns a client that opens a socket for each call.
-func newConn() (*nftables.Conn, error) {
-	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
-		if err := c.SetReadBuffer(socketBuffer); err != nil {
-			return err
-		}
-		if err := c.SetWriteBuffer(socketBuffer); err != nil {
-			return err
-		}
-		return c.SetDeadline(time.Now().Add(kernelTimeout))
-	}))
-}
-
-// findTable returns nil if the kernel has no such table.
-func findTable(conn *nftables.Conn, t *nftables.Table) (*nftables.Table, error) {
-	all, err := conn.ListTablesOfFamily(t.Family)
-	if i := slices.IndexFunc(all, func(found *nftables.Table) bool { return found.Name == t.Name }); i >= 0 {
-		return all[i], nil
-	}
-	return nil, err
-}
+func (t *table) dial() (*socket, error) { return dial(cmp.Or(t.buffer, socketBuffer)) }
 
 func tableExists(id string) bool {
-	conn, err := newConn()
+	s, err := dial(socketBuffer)
 	if err != nil {
 		return false
 	}
-	found, _ := findTable(conn, tableOf(id)) // a write would report the error
+	defer s.close()
+	found, _ := s.findTable(tableOf(id)) // a write would report the error
 	return found != nil
 }
 
 // apply writes desired to the kernel, unless it is there already. repaired is set if another process had
 // changed the table.
 func (t *table) apply(desired []ruleset) (repaired bool, err error) {
-	conn, err := newConn()
-	if err != nil {
-		return false, err
-	}
 	if t.comments != nil && reflect.DeepEqual(desired, t.applied) {
 		generation := iptables.CurrentGeneration()
-		if generation == t.verified || t.isIntact(conn) {
+		if generation == t.verified || t.isIntact() {
 			t.verified = generation
 			return false, nil
 		}
@@ -108,95 +61,140 @@ func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 	t.comments = nil
 	t.verified = iptables.Generation{}
 	c := render(tableOf(t.id), t.bridge, rand.Text()[:8], desired)
-	if err := replace(conn, c); err != nil {
+	if err := t.write(c); err != nil {
+		_ = t.prune(c.owns) // the next successful write removes what is left
 		return false, fmt.Errorf("write the nftables table %s: %w", c.table.Name, err)
 	}
 
 	t.applied = desired
 	t.comments = map[string][][]byte{}
 	for chain, rules := range c.rules {
+		t.comments[chain] = nil
 		for _, r := range rules {
 			t.comments[chain] = append(t.comments[chain], r.UserData)
 		}
+	}
+
+	awaitPackets()
+	if err := t.prune(func(name string) bool { return !c.owns(name) }); err != nil {
+		return repaired, fmt.Errorf("remove the previous rules from the nftables table %s: %w", c.table.Name, err)
 	}
 	return repaired, nil
 }
 
 // isIntact reports whether the kernel still has the applied rules. It compares only their comments.
-func (t *table) isIntact(conn *nftables.Conn) bool {
-	found, _ := findTable(conn, tableOf(t.id)) // the write that follows reports an error
+func (t *table) isIntact() bool {
+	s, err := t.dial()
+	if err != nil {
+		return false // the write that follows reports an error
+	}
+	defer s.close()
+	found, _ := s.findTable(tableOf(t.id))
 	if found == nil || found.Flags != 0 {
 		return false
 	}
 	hasComment := func(r *nftables.Rule, comment []byte) bool { return bytes.Equal(r.UserData, comment) }
-	for _, chain := range chainsOf(found) {
-		rules, err := conn.GetRules(found, chain)
-		if err != nil || !slices.EqualFunc(rules, t.comments[chain.Name], hasComment) {
+	for chain, comments := range t.comments {
+		rules, err := s.GetRules(found, &nftables.Chain{Name: chain})
+		if err != nil || !slices.EqualFunc(rules, comments, hasComment) {
 			return false
 		}
 	}
 	return true
 }
 
-// replace replaces the rules and sets of the table in one transaction. It retains the base chains, because
-// a packet could slip through between an old and a new base chain.
-func replace(conn *nftables.Conn, c *content) error {
-	found, err := findTable(conn, c.table)
-	var old []*nftables.Set
-	if found != nil {
-		old, err = conn.GetSets(found)
+// write adds the sets and chains of a revision next to the active ones, which can take many transactions. One small
+// transaction then activates the revision, so each packet is filtered by the old rules or by the new ones.
+func (t *table) write(c *content) error {
+	s, err := t.dial()
+	if err != nil {
+		return err
 	}
+	defer s.close()
+
+	staged := []message{func() error { s.AddTable(c.table); return nil }}
+	for _, set := range c.sets {
+		staged = append(staged, func() error { return s.AddSet(set.Set, nil) })
+		for elements := range slices.Chunk(set.elements, elementsPerMessage) {
+			staged = append(staged, func() error { return s.SetAddElements(set.Set, elements) })
+		}
+	}
+	for _, name := range []string{c.bridged, c.egress, c.ingress} {
+		staged = append(staged, func() error { s.AddChain(&nftables.Chain{Table: c.table, Name: name}); return nil })
+		for _, r := range c.rules[name] {
+			staged = append(staged, func() error { s.AddRule(r); return nil })
+		}
+	}
+	if err := s.send(staged); err != nil {
+		return err
+	}
+
+	// The base chains are never replaced, because a packet could slip through between an old and a new one.
+	for name, hook := range map[string]*nftables.ChainHook{chainForward: nftables.ChainHookForward, chainInput: nftables.ChainHookInput} {
+		chain := s.AddChain(&nftables.Chain{
+			Table: c.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook,
+			Priority: nftables.ChainPriorityFilter, Policy: new(nftables.ChainPolicyAccept),
+		})
+		s.FlushChain(chain)
+		for _, r := range c.rules[name] {
+			s.AddRule(r)
+		}
+	}
+	return s.commit()
+}
+
+// awaitPackets returns when the kernel has finished with the packets that it is filtering. The kernel keeps the rules
+// of only two transactions, so a slow packet could otherwise jump to an old chain that prune has emptied.
+func awaitPackets() {
+	// MEMBARRIER_CMD_GLOBAL waits for a grace period of RCU. Where it is unavailable, that small risk remains.
+	const global = 1
+	_, _, _ = unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0)
+}
+
+// prune deletes the sets and regular chains whose names match. The kernel refuses to delete those that are in use.
+func (t *table) prune(matches func(name string) bool) error {
+	s, err := t.dial()
+	if err != nil {
+		return err
+	}
+	defer s.close()
+
+	own := tableOf(t.id)
+	chains, err := s.ListChainsOfTableFamily(own.Family)
+	if err != nil {
+		return err
+	}
+	sets, err := s.GetSets(own)
 	if err != nil {
 		return err
 	}
 
-	conn.AddTable(c.table)
-	conn.FlushTable(c.table)
-	for _, set := range old {
-		if !set.Anonymous { // anonymous sets are removed with their rules
-			conn.DelSet(set)
-		}
-	}
-
-	for _, set := range c.sets {
-		if err := conn.AddSet(set.Set, nil); err != nil {
-			return err
-		}
-		for elements := range slices.Chunk(set.elements, elementsPerMessage) {
-			if err := conn.SetAddElements(set.Set, elements); err != nil {
-				return err
-			}
-		}
-	}
-
-	chains := chainsOf(c.table)
+	var deletions []message
 	for _, chain := range chains {
-		conn.AddChain(chain)
-	}
-
-	for _, chain := range chains {
-		for _, r := range c.rules[chain.Name] {
-			conn.AddRule(r)
+		isBase := chain.Name == chainForward || chain.Name == chainInput
+		if chain.Table.Name == own.Name && !isBase && matches(chain.Name) {
+			deletions = append(deletions, func() error { s.DelChain(chain); return nil })
 		}
 	}
-
-	err = conn.Flush()
-	if errno, ok := errors.AsType[unix.Errno](err); ok {
-		return errno // the first cause, not one line for each rule that depends on it
+	for _, set := range sets {
+		if !set.Anonymous && matches(set.Name) { // anonymous sets are removed with their rules
+			deletions = append(deletions, func() error { s.DelSet(set); return nil })
+		}
 	}
-	return err
+	return s.send(deletions)
 }
 
 // Remove deletes the rules of an instance. It must not overlap with an Enforcer's Run.
 func Remove(id string) error {
-	conn, err := newConn()
-	if err != nil {
-		return err
+	s, err := dial(socketBuffer)
+	var found *nftables.Table
+	if err == nil {
+		defer s.close()
+		found, err = s.findTable(tableOf(id))
 	}
-	found, err := findTable(conn, tableOf(id))
 	if found != nil {
-		conn.DelTable(found)
-		err = conn.Flush()
+		s.DelTable(found)
+		err = s.commit()
 	} else if lacksNFTables(err) {
 		return nil
 	}

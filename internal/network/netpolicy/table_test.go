@@ -3,10 +3,13 @@ package netpolicy
 import (
 	"math/rand/v2"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/nftables"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
@@ -14,6 +17,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
+
+// defaultBuffer is the usual value of net.core.rmem_max and wmem_max, which a process in a user namespace cannot exceed.
+const defaultBuffer = 212992
 
 // A kernel is a table in a network namespace of the test's own.
 type kernel struct {
@@ -25,7 +31,7 @@ func newKernel(t *testing.T) *kernel {
 	t.Helper()
 	testenv.Need(t, "root", "nft")
 	testenv.EnterNewNetNS(t)
-	return &kernel{t, table{id: "abc123", bridge: "hf-abc123"}}
+	return &kernel{t, table{id: "abc123", bridge: "hf-abc123", buffer: defaultBuffer}}
 }
 
 func (k *kernel) nft(args ...string) string {
@@ -44,6 +50,13 @@ func (k *kernel) mustApply(desired []ruleset) (repaired bool) {
 		k.t.Fatal(err)
 	}
 	return repaired
+}
+
+// rules lists the chain that a base chain jumps to, such as ingress, without the revision.
+func (k *kernel) rules(chain string) string {
+	k.t.Helper()
+	jump := regexp.MustCompile(`jump ` + chain + `(\S*)`).FindStringSubmatch(k.nft("list chain inet holdfast-abc123 forward"))
+	return strings.ReplaceAll(k.nft("list chain inet holdfast-abc123 "+chain+jump[1]), jump[1], "")
 }
 
 // save writes the ruleset as an administrator does, and returns the file.
@@ -86,7 +99,7 @@ func TestDamageIsRepaired(t *testing.T) {
 	stale := k.save()
 	desired := planFor("{podSelector: {}, policyTypes: [Ingress], ingress: [{ports: [{port: 80, endPort: 90}]}]}")
 	k.mustApply(desired)
-	want := k.nft("list chain inet holdfast-abc123 ingress")
+	want := k.rules("ingress")
 	if !strings.Contains(want, `ip daddr 10.77.0.2-10.77.0.3 tcp dport 80-90 return comment "app/policy"`) {
 		t.Errorf("the rule is missing:\n%s", want)
 	}
@@ -99,39 +112,84 @@ func TestDamageIsRepaired(t *testing.T) {
 	for _, damage := range []string{
 		"flush ruleset",
 		"flush chain inet holdfast-abc123 forward",
-		"insert rule inet holdfast-abc123 ingress accept",
+		"insert rule inet holdfast-abc123 INGRESS accept",
 		"add table inet holdfast-abc123 { flags dormant; }",
 		`include "` + stale + `"`,
 	} {
-		k.nft(damage)
+		active := regexp.MustCompile(`ingress-\w+`).FindString(k.nft("list ruleset"))
+		k.nft(strings.Replace(damage, "INGRESS", active, 1))
 		if !k.mustApply(desired) {
 			t.Errorf("%s: not noticed", damage)
 		}
-		if diff := cmp.Diff(k.nft("list chain inet holdfast-abc123 ingress"), want); diff != "" {
+		if diff := cmp.Diff(k.rules("ingress"), want); diff != "" {
 			t.Errorf("after %s (-got +want):\n%s", damage, diff)
 		}
 	}
 }
 
-func TestLargestPoliciesFitOneTransaction(t *testing.T) {
+func TestLargePoliciesFitSmallBuffers(t *testing.T) {
 	k := newKernel(t)
-	for name, policy := range map[string]*networkingv1.NetworkPolicy{
-		"one rule":   largePolicy(1, MaxEntries/2),
-		"many rules": largePolicy(MaxRules-1, MaxEntries/MaxRules/2),
-	} {
-		w := worldOf(policy)
-		desired := []ruleset{w.plan()}
+	policies := cloudPolicies(cloudRanges(rand.New(rand.NewPCG(testkit.Seed(t), 0))))
+	policies["many sets"] = largePolicy(1200, 2)
+	for name, policy := range policies {
+		var desired []ruleset
+		want := 0
+		for _, w := range dualStack(policy) {
+			desired = append(desired, w.plan())
+		}
+		for _, r := range slices.Concat(desired[0].ingress.rules, desired[1].ingress.rules) {
+			want += len(r.peers)
+		}
 		k.mustApply(desired)
 		if k.mustApply(desired) {
 			t.Errorf("%s: the kernel's rules differ from the written ones", name)
 		}
+		if got := k.addressRanges(); got != want {
+			t.Errorf("%s: the kernel has %d ranges, want %d", name, got, want)
+		}
+	}
+}
 
-		want := 0
-		for _, r := range policy.Spec.Ingress {
-			want += len(r.From)
+// addressRanges counts the ranges in all sets of addresses, whether or not they are in use.
+func (k *kernel) addressRanges() (count int) {
+	k.t.Helper()
+	s, err := k.dial()
+	testkit.Must(k.t, err)
+	defer s.close()
+	sets, err := s.GetSets(tableOf(k.id))
+	testkit.Must(k.t, err)
+	for _, set := range sets {
+		if !set.Interval || set.KeyType.Name == nftables.TypeInetService.Name {
+			continue
 		}
-		if got := strings.Count(k.nft("list ruleset"), "198.18."); got != want {
-			t.Errorf("%s: the kernel has %d addresses, want %d", name, got, want)
-		}
+		elements, err := s.GetSetElements(set)
+		testkit.Must(k.t, err)
+		count += len(slices.DeleteFunc(elements, func(e nftables.SetElement) bool { return e.IntervalEnd }))
+	}
+	return count
+}
+
+func TestFailedWriteLeavesThePreviousRules(t *testing.T) {
+	k := newKernel(t)
+	// Holdfast 0.10.0 had no revisions in names. The kernel rejects a change of the hook of input.
+	k.nft(`table inet holdfast-abc123 {
+		set set1 { type ipv4_addr; elements = { 192.0.2.1 }; }
+		chain ingress { ip saddr @set1 drop; }
+		chain forward { type filter hook forward priority 0; jump ingress; }
+		chain input { type filter hook output priority 7; }
+	}`)
+	before := k.nft("list ruleset")
+	desired := []ruleset{worldOf(largePolicy(50, 2)).plan()}
+	if _, err := k.apply(desired); err == nil {
+		t.Fatal("got no error")
+	}
+	if diff := cmp.Diff(k.nft("list ruleset"), before); diff != "" {
+		t.Errorf("after the failure (-got +want):\n%s", diff)
+	}
+
+	k.nft("delete chain inet holdfast-abc123 input")
+	k.mustApply(desired)
+	if after := k.nft("list ruleset"); strings.Contains(after, "192.0.2.1") || strings.Contains(after, "chain ingress {") {
+		t.Errorf("the previous rules remain:\n%s", after)
 	}
 }
