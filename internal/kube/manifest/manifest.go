@@ -15,6 +15,7 @@ package manifest
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -127,6 +128,8 @@ type Parser struct {
 	generateName func(prefix string) string
 	// lenient is set by [Parser.Lenient].
 	lenient bool
+	// skimSize replaces the constant of that name, unless it is 0.
+	skimSize int
 }
 
 // WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
@@ -161,10 +164,10 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		})
 		return r
 	}
-	for _, chunk := range split(file, data) {
+	for chunk := range split(file, data) {
 		chunk.mayBeYAML = chunk.mayBeYAML || p.lenient
 		var chunkResult Result
-		root, problems := chunk.tree()
+		root, problems := chunk.objectTree(cmp.Or(p.skimSize, skimSize))
 		switch {
 		case len(problems) > 0:
 			chunkResult.Problems = problems
@@ -219,7 +222,7 @@ func (p *Parser) ParseGenerated(file string, data []byte, inputs ...[]byte) Resu
 // problems quote no value.
 func CheckSyntax(file string, text []byte) []Problem {
 	var r Result
-	for _, chunk := range split(file, text) {
+	for chunk := range split(file, text) {
 		root, problems := chunk.tree()
 		d := decoder{problems: problems, confidential: true}
 		if root != nil {

@@ -25,7 +25,7 @@ func (s source) namespace() string { return s.root.get("metadata").str("namespac
 // ParseSources returns the named objects in a file, without validating them.
 func ParseSources(file string, data []byte) Sources {
 	var sources Sources
-	for _, chunk := range split(file, data) {
+	for chunk := range split(file, data) {
 		root, problems := chunk.tree()
 		if s := (source{file, root}); len(problems) == 0 && s.name() != "" {
 			sources = append(sources, s)

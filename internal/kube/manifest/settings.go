@@ -65,7 +65,7 @@ func readSettings[T any](d decoder, data []byte) (Settings, []Problem) {
 	if err != nil {
 		d.problems = append(d.problems, textProblem(err, 0))
 	}
-	for _, chunk := range split(file, data) {
+	for chunk := range split(file, data) {
 		root, problems := chunk.tree()
 		switch {
 		case len(problems) > 0:

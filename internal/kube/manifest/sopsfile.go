@@ -68,7 +68,7 @@ func FlattenEncrypted(file string, text []byte) []byte {
 	}
 	var flat []byte
 	changed := false
-	for _, chunk := range split(file, textfile.DecodeVerbatim(text)) {
+	for chunk := range split(file, textfile.DecodeVerbatim(text)) {
 		root, problems := chunk.tree()
 		if len(problems) > 0 {
 			return text

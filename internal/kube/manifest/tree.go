@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -211,8 +210,11 @@ func shorten(s string, limit int) string {
 
 // jsonTree parses exactly one JSON value. A comment, a trailing comma or a second value is a
 // problem.
-func jsonTree(data []byte) (*value, []Problem) {
-	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data)), lines: lineStarts(data)}
+func jsonTree(data []byte) (*value, []Problem) { return (&jsonBuilder{data: data}).tree() }
+
+func (b *jsonBuilder) tree() (*value, []Problem) {
+	data := b.data
+	b.dec = json.NewDecoder(bytes.NewReader(data))
 	b.dec.UseNumber()
 	v, err := b.value(0)
 	if err == nil && len(bytes.TrimSpace(data[b.dec.InputOffset():])) == 0 {
@@ -255,27 +257,24 @@ func jsonHint(before, after []byte) shellword.Remedy {
 
 // jsonBuilder builds a tree from JSON tokens.
 type jsonBuilder struct {
-	data  []byte
-	dec   *json.Decoder
-	lines []int // offsets at which lines start
+	data []byte
+	// skim omits the items of lists, and most members that are not significant.
+	skim bool
+
+	dec *json.Decoder
+	// Before the offset counted, data has this many lineBreaks, and the last line begins at lineStart.
+	counted, lineBreaks, lineStart int
 }
 
-func lineStarts(data []byte) []int {
-	starts := []int{0}
-	for i, c := range data {
-		if c == '\n' {
-			starts = append(starts, i+1)
+// position returns the position of an offset, which must not be less than in the previous call.
+func (b *jsonBuilder) position(offset int64) (line, col int) {
+	for ; b.counted < int(offset); b.counted++ {
+		if b.data[b.counted] == '\n' {
+			b.lineBreaks++
+			b.lineStart = b.counted + 1
 		}
 	}
-	return starts
-}
-
-func (b *jsonBuilder) position(offset int64) (line, col int) {
-	i, found := slices.BinarySearch(b.lines, int(offset))
-	if !found {
-		i--
-	}
-	return i + 1, int(offset) - b.lines[i] + 1
+	return b.lineBreaks + 1, int(offset) - b.lineStart + 1
 }
 
 // next returns the position at which the next token starts.
@@ -333,7 +332,11 @@ func (b *jsonBuilder) members(v *value, depth int) error {
 		if err != nil {
 			return err
 		}
-		v.add(member{name, line, col, c})
+		// Two members show that a document has more than SOPSField.
+		isAmongFirst := len(v.fields) < 2 && v.get(name) == nil
+		if !b.skim || depth < 2 && (isAmongFirst || isSignificant(name)) {
+			v.add(member{name, line, col, c})
+		}
 	}
 	_, err := b.dec.Token()
 	return err
@@ -345,7 +348,9 @@ func (b *jsonBuilder) elements(v *value, depth int) error {
 		if err != nil {
 			return err
 		}
-		v.items = append(v.items, c)
+		if !b.skim {
+			v.items = append(v.items, c)
+		}
 	}
 	_, err := b.dec.Token()
 	return err

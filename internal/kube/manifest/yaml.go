@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math"
 	"path/filepath"
 	"regexp"
@@ -26,40 +27,44 @@ type chunk struct {
 	isJSON bool
 	// mayBeYAML is set if the chunk is parsed as YAML after it has failed to parse as JSON.
 	mayBeYAML bool
+	// skim is the step of [abridge] if the chunk is only skimmed, and otherwise 0.
+	skim int
 }
 
 // split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
 // document.
-func split(file string, data []byte) []chunk {
+func split(file string, data []byte) iter.Seq[chunk] {
 	if strings.EqualFold(filepath.Ext(file), ".json") {
-		return []chunk{{data: data, isJSON: true}}
+		return slices.Values([]chunk{{data: data, isJSON: true}})
 	}
 	startsWithBrace := bytes.HasPrefix(bytes.TrimSpace(data), []byte("{"))
 	if startsWithBrace && !hasSeparator(data) {
-		return []chunk{{data: data, isJSON: true, mayBeYAML: true}}
+		return slices.Values([]chunk{{data: data, isJSON: true, mayBeYAML: true}})
 	}
 
-	var chunks []chunk
-	start := 0
-	startLine := 0
-	line := 0
-	for off := 0; off < len(data); line++ {
-		end := len(data)
-		if i := bytes.IndexByte(data[off:], '\n'); i >= 0 {
-			end = off + i + 1
+	return func(yield func(chunk) bool) {
+		var start, startLine, offset, line int
+		for text := range bytes.Lines(data) {
+			if offset > start && isSeparator(text) {
+				if !yield(chunk{data: data[start:offset], line: startLine}) {
+					return
+				}
+				start, startLine = offset, line
+			}
+			offset += len(text)
+			line++
 		}
-		if off > start && isSeparator(data[off:end]) {
-			chunks = append(chunks, chunk{data: data[start:off], line: startLine})
-			start = off
-			startLine = line
-		}
-		off = end
+		yield(chunk{data: data[start:], line: startLine})
 	}
-	return append(chunks, chunk{data: data[start:], line: startLine})
 }
 
 func hasSeparator(data []byte) bool {
-	return slices.ContainsFunc(bytes.Split(data, []byte("\n")), isSeparator)
+	for line := range bytes.Lines(data) {
+		if isSeparator(line) {
+			return true
+		}
+	}
+	return false
 }
 
 func isSeparator(line []byte) bool {
@@ -74,13 +79,13 @@ func isSeparator(line []byte) bool {
 // directives.
 func (c chunk) tree() (*value, []Problem) {
 	if c.isJSON {
-		v, problems := jsonTree(c.data)
+		v, problems := (&jsonBuilder{data: c.data, skim: c.skim > 0}).tree()
 		if len(problems) == 0 || !c.mayBeYAML {
 			return v, problems
 		}
 		// A brace may also start a YAML flow mapping. JSON is tried first because it may be
 		// indented with tabs.
-		asYAML := chunk{data: c.data, line: c.line}
+		asYAML := chunk{data: c.data, line: c.line, skim: c.skim}
 		if v, yamlProblems := asYAML.tree(); len(yamlProblems) == 0 || !startsAsJSON(c.data) {
 			return v, yamlProblems
 		}
@@ -90,7 +95,11 @@ func (c chunk) tree() (*value, []Problem) {
 		return nil, nil
 	}
 
-	dec := yaml.NewDecoder(bytes.NewReader(c.data))
+	text := c.data
+	if c.skim > 0 {
+		text = abridge(text, c.skim)
+	}
+	dec := yaml.NewDecoder(bytes.NewReader(text))
 	var doc yaml.Node
 	err := dec.Decode(&doc)
 	if errors.Is(err, io.EOF) {

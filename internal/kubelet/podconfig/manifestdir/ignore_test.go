@@ -103,33 +103,12 @@ func TestRenamedInvalidFileAfterRestart(t *testing.T) {
 	}
 }
 
-func TestIsForeign(t *testing.T) {
-	for text, want := range map[string]bool{
-		"{\n\t\"extends\": [\"config:base\"]\n}": true,
-		"apiVersion: v2\nname: chart":            true,
-		"kind: DaemonSet\nimage: {tag: x}":       true,
-		"- hosts: all":                           true,
-		"apiVersion: v1\nknd: Pod\nmetadata: {}": false,
-		"a: b\n---\nKind: Pod\nspec: {}":         false,
-		"- {apiVersion: v1, kind: Pod}":          false,
-		"apiVersion: v1":                         false,
-		"services: {web: {image: web}}":          false,
-		"a: [":                                   false,
-		"":                                       false,
-	} {
-		if got := isForeign([]byte(text)); got != want {
-			t.Errorf("%q: got %t, want %t", text, got, want)
-		}
-	}
-}
-
 func FuzzUnparsedText(f *testing.F) {
 	f.Add([]byte("a/**/[!b]*\n!c/\n"), "a/c")
 	f.Add([]byte("services: {a: &x {kind: Pod, name: *x}}"), "")
 	f.Fuzz(func(_ *testing.T, data []byte, name string) {
 		patterns, _ := parseIgnoreFile("", data)
 		excludes(patterns, name, true)
-		isForeign(data)
 		outlineOf([]manifest.Problem{{}}, data)
 	})
 }

@@ -2,13 +2,10 @@ package manifestdir
 
 import (
 	"bytes"
-	"errors"
-	"io"
+	"iter"
+	"maps"
 	"regexp"
 	"slices"
-	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
@@ -70,12 +67,8 @@ func (o *Outline) search(data []byte) {
 	if text, err := textfile.Decode(data); err == nil {
 		data = text
 	}
-	for _, match := range kindField.FindAllSubmatch(data, -1) {
-		o.Kinds = append(o.Kinds, string(match[1]))
-	}
-	for _, match := range nameField.FindAllSubmatch(data, -1) {
-		o.Names = append(o.Names, string(match[1]))
-	}
+	o.Kinds = slices.AppendSeq(o.Kinds, distinctMatches(kindField, data))
+	o.Names = slices.AppendSeq(o.Names, distinctMatches(nameField, data))
 	if len(o.Kinds) == 0 && bytes.Contains(data, []byte("apiVersion")) {
 		o.Kinds = []string{AnyKind}
 	}
@@ -84,48 +77,12 @@ func (o *Outline) search(data []byte) {
 	}
 }
 
-// isForeign reports whether data is well-formed YAML or JSON for another program, such as a chart's values.
-func isForeign(data []byte) bool {
-	text, err := textfile.Decode(data)
-	if err != nil || len(data) > manifest.MaxFileSize {
-		return false
+// distinctMatches returns the texts of a pattern's group. A data file can have the same text a million times.
+func distinctMatches(pattern *regexp.Regexp, data []byte) iter.Seq[string] {
+	found := map[string]bool{}
+	for match := pattern.FindSubmatchIndex(data); match != nil; match = pattern.FindSubmatchIndex(data) {
+		found[string(data[match[2]:match[3]])] = true
+		data = data[match[1]:]
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	found := false
-	for {
-		var document yaml.Node
-		if err := decoder.Decode(&document); err != nil {
-			return found && errors.Is(err, io.EOF)
-		}
-		for _, root := range document.Content {
-			if resemblesManifest(root) {
-				return false
-			}
-			found = found || root.Kind != yaml.ScalarNode
-		}
-	}
-}
-
-// resemblesManifest reports whether a document was probably meant for the node. One well-known key among
-// others does not show that: Chart.yaml has an apiVersion, and values may have a kind.
-func resemblesManifest(n *yaml.Node) bool {
-	if n.Kind == yaml.SequenceNode {
-		return slices.ContainsFunc(n.Content, resemblesManifest)
-	}
-	known := 0
-	for pair := range slices.Chunk(n.Content, 2) {
-		switch strings.ToLower(pair[0].Value) {
-		case "apiversion", "kind", "metadata", "spec", "data", "items":
-			known++
-		case "services":
-			if slices.ContainsFunc(pair[1].Content, isComposeService) {
-				return true // the parser explains how to convert the file
-			}
-		}
-	}
-	return known > 1 || known == 1 && len(n.Content) == 2
-}
-
-func isComposeService(n *yaml.Node) bool {
-	return slices.ContainsFunc(n.Content, func(key *yaml.Node) bool { return key.Value == "image" })
+	return maps.Keys(found)
 }

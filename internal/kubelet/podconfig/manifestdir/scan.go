@@ -348,7 +348,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	source := legacyedit.Source{Name: name, Data: data, Parsed: parser.Parse(name, data), Check: w.check}
 	parsed := w.rejected.Filter(source, w.clusterNode)
 	f := w.checked(parsed, data)
-	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && isForeign(data)
+	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && manifest.IsForeign(data)
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
