@@ -183,7 +183,7 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg.LoopbackClientConfig = a.loopback
 	cfg.ExternalAddress = s.Address()
 	cfg.EnableProfiling = false
-	cfg.BuildHandlerChainFunc = handlerChain
+	cfg.BuildHandlerChainFunc = s.handlerChain
 	cfg.AuditBackend = s.cfg.Security.Audit
 	cfg.AuditPolicyRuleEvaluator = s.cfg.Security.AuditPolicy
 	cfg.ShutdownWatchTerminationGracePeriod = shutdownTimeout / 2
@@ -199,12 +199,12 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	return cfg
 }
 
-// handlerChain is upstream's chain of filters, in which limitPerRequester replaces the shared limit of concurrent requests.
-func handlerChain(api http.Handler, cfg *genericapiserver.Config) http.Handler {
+// handlerChain is upstream's chain of filters, in which limitInFlight replaces the limit of concurrent requests.
+func (s *Server) handlerChain(api http.Handler, cfg *genericapiserver.Config) http.Handler {
 	unlimited := *cfg
 	unlimited.MaxRequestsInFlight = 0
 	unlimited.MaxMutatingRequestsInFlight = 0
-	return genericapiserver.DefaultBuildHandlerChain(limitPerRequester(warnOfMetricsServer(api), cfg), &unlimited)
+	return genericapiserver.DefaultBuildHandlerChain(limitInFlight(warnOfMetricsServer(api), cfg, s.isOwnRequest), &unlimited)
 }
 
 func (s *Server) secureServing() (*genericapiserver.SecureServingInfo, error) {

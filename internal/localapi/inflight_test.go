@@ -1,6 +1,8 @@
 package localapi
 
 import (
+	"cmp"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -15,54 +17,72 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 )
 
-func TestRequesterOccupiesOnlyItsOwnSlots(t *testing.T) {
+func TestConcurrentRequests(t *testing.T) {
 	account := func(name string) user.Info { return &user.DefaultInfo{Name: "system:serviceaccount:" + name} }
 	users := map[string]user.Info{
-		"slow pod":        account("kube-system:slow"),
-		"same namespace":  account("kube-system:other"),
-		"other namespace": account("web:slow"),
-		"controller":      componentUser{account("kube-system:job-controller")},
-		"kubelet":         &user.DefaultInfo{Name: NodeUser("n1"), Groups: []string{user.NodesGroup}},
+		"controller":    componentUser{account("n0:job-controller")},
+		"administrator": &user.DefaultInfo{Name: "kubernetes-admin", Groups: []string{user.SystemPrivilegedGroup}},
 	}
 
 	cfg := genericapiserver.NewConfig(legacyscheme.Codecs)
-	cfg.MaxMutatingRequestsInFlight = 1
 	cfg.FeatureGate = utilfeature.DefaultFeatureGate
 	cfg.RequestInfoResolver = &request.RequestInfoFactory{}
 	cfg.Authorization.Authorizer = authorizerfactory.NewAlwaysAllowAuthorizer()
 	cfg.Authentication.Authenticator = authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
-		return &authenticator.Response{User: users[r.Header.Get("User")]}, true, nil
+		name := r.Header.Get("User")
+		return &authenticator.Response{User: cmp.Or(users[name], account(name))}, true, nil
 	})
 
-	entered, release := make(chan struct{}), make(chan struct{})
-	handler := handlerChain(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("User") == "slow pod" {
-			close(entered)
-			<-release
-		}
+	admitted, release := make(chan bool), make(chan struct{})
+	s := &Server{dialed: &clientConns{}}
+	handler := s.handlerChain(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		admitted <- true
+		<-release
 	}), cfg)
-	post := func(name string) int {
-		r := httptest.NewRequest(http.MethodPost, "/write", nil)
-		r.Header.Set("User", name)
-		w := httptest.NewRecorder()
-		handler.ServeHTTP(w, r)
-		return w.Code
-	}
 
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer close(release)
-	wg.Go(func() { post("slow pod") })
-	<-entered
+	// occupy sends requests that do not end, and returns how many were admitted before one was rejected.
+	occupy := func(method, name string, most int) (count int) {
+		for ; count < most; count++ {
+			wg.Go(func() {
+				r := httptest.NewRequest(method, "/slow", nil)
+				r.Header.Set("User", name)
+				w := httptest.NewRecorder()
+				handler.ServeHTTP(w, r)
+				if w.Code != http.StatusOK {
+					admitted <- false
+				}
+			})
+			if !<-admitted {
+				break
+			}
+		}
+		return count
+	}
 
-	for name, want := range map[string]int{
-		"same namespace":  http.StatusTooManyRequests,
-		"other namespace": http.StatusOK,
-		"controller":      http.StatusOK,
-		"kubelet":         http.StatusOK,
-	} {
-		if got := post(name); got != want {
-			t.Errorf("%s: got status %d, want %d", name, got, want)
+	for method, limit := range map[string]int{http.MethodGet: 400, http.MethodPost: 200} {
+		total := occupy(method, "n0:slow", limit)
+		if total != limit/2 || occupy(method, "n0:other", 1) != 0 {
+			t.Errorf("%s: one account got %d slots, want %d for its whole namespace", method, total, limit/2)
+		}
+		for i := range 20 {
+			total += occupy(method, fmt.Sprint("n", i+1, ":slow"), limit)
+		}
+		if total != limit {
+			t.Errorf("%s: all namespaces got %d slots, want %d", method, total, limit)
+		}
+		if got := occupy(method, "controller", 2*limit); got != limit {
+			t.Errorf("%s: the node got %d slots, want %d", method, got, limit)
+		}
+		if occupy(method, "administrator", 1) != 1 {
+			t.Errorf("%s: the administrator was rejected", method)
 		}
 	}
+
+	close(release)
+	wg.Wait()
+	if occupy(http.MethodPost, "n0:slow", 1) != 1 {
+		t.Error("the slots were not released")
+	}
+	wg.Wait()
 }
