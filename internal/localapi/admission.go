@@ -101,7 +101,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 			return &entryLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
 		}),
 		custom("HoldfastEventLimit", func() (admission.Interface, error) {
-			return &eventLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
+			return &eventLimitPlugin{kubelet: NodeUser(s.cfg.NodeName), budgets: &s.eventBudgets}, nil
 		}),
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
 		{validatingwebhook.PluginName, validatingwebhook.Register, "validatingwebhookconfigurations.admissionregistration.k8s.io"},

@@ -177,6 +177,8 @@ type Server struct {
 	heartbeats Heartbeats
 	writers    writers
 
+	eventBudgets eventBudgets
+
 	api   atomic.Pointer[api]             // nil until Run has built it
 	store atomic.Pointer[etcdstore.Store] // nil while the store is closed
 }

@@ -140,5 +140,5 @@ func (a *apiServer) problems(node string) []health.Problem {
 	if heavy := a.HeavyWrites(); heavy != nil {
 		problems = append(problems, *heavy)
 	}
-	return problems
+	return append(problems, a.RejectedEvents()...)
 }
