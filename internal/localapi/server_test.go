@@ -122,6 +122,7 @@ func TestAPI(t *testing.T) {
 		{"job", testJob},
 		{"taint eviction", testTaintEviction},
 		{"resource quota", testResourceQuota},
+		{"suggested quota", testSuggestedQuota},
 		{"custom resources", testCustomResources},
 		{"conversion webhook", testConversionWebhook},
 		{"admission webhooks", testAdmissionWebhooks},

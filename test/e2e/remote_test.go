@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -93,6 +94,9 @@ func TestRemoteKubectl(t *testing.T) {
 		out := n.holdfast(append([]string{"kubeconfig", "--user", user, "--file", file}, args...)...)
 		if err := containsAll(out, "the token of "+user+" expires on"); err != nil {
 			t.Error(err)
+		}
+		if got, want := strings.Contains(out, "kind: ResourceQuota"), slices.Contains(args, "edit"); got != want {
+			t.Errorf("%s: a quota is suggested: got %t, want %t", user, got, want)
 		}
 		info, err := os.Stat(file)
 		if err != nil || info.Mode().Perm() != 0o600 {

@@ -190,7 +190,41 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	if err != nil {
 		return err
 	}
-	return f.write(cmd.OutOrStdout(), kubeconfig(report.Node, userName, f.namespace, cluster, auth))
+	if err := f.write(cmd.OutOrStdout(), kubeconfig(report.Node, userName, f.namespace, cluster, auth)); err != nil {
+		return err
+	}
+
+	// The kubeconfig works without a quota, so an error here does not fail the command.
+	switch quota, err := f.missingQuota(ctx, manager); {
+	case err != nil:
+		fmt.Fprintf(cmd.ErrOrStderr(), "Note: cannot check whether the namespace needs a ResourceQuota: %v.\n", err)
+	case quota != "":
+		fmt.Fprint(cmd.ErrOrStderr(), quotaNote, quota)
+	}
+	return nil
+}
+
+const quotaNote = `Note: the namespace has no ResourceQuota, so this account can fill the node and publish ports of the host.
+To prevent that, save this quota in the manifest directory. It also counts your own objects in the namespace, so raise a number if they need more.
+---
+`
+
+// missingQuota returns the manifest of a quota if the account can write to one namespace that has none.
+func (f *kubeconfigFlags) missingQuota(ctx context.Context, manager *accounts.Manager) (string, error) {
+	var writes bool
+	var err error
+	namespace, name, isServiceAccount := strings.Cut(f.serviceAccount, "/")
+	switch {
+	case isServiceAccount:
+		writes, err = manager.ServiceAccountWrites(ctx, namespace, name)
+	case f.namespace != "":
+		namespace = f.namespace
+		writes, err = manager.RoleWrites(ctx, f.role)
+	}
+	if err != nil || !writes {
+		return "", err
+	}
+	return manager.SuggestQuota(ctx, namespace)
 }
 
 // credentials returns the kubeconfig's user name and credentials.
