@@ -43,11 +43,7 @@ const maxParts = 1000
 
 // Mounts returns the mounts of all containers of a pod, in the order of the spec. They point into spec.
 func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
-	volumes := map[string]*source{}
-	for i := range slices.Backward(spec.Volumes) { // The first of a name counts.
-		volumes[spec.Volumes[i].Name] = sourceOf(namespace, &spec.Volumes[i])
-	}
-
+	volumes := sourcesOf(namespace, spec)
 	var mounts []Mount
 	for i := range spec.InitContainers {
 		c := &spec.InitContainers[i]
@@ -68,6 +64,15 @@ func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
 	return mounts
 }
 
+// sourcesOf returns the sources of a pod's volumes, by name.
+func sourcesOf(namespace string, spec *corev1.PodSpec) map[string]*source {
+	volumes := map[string]*source{}
+	for i := range slices.Backward(spec.Volumes) { // The first of a name counts.
+		volumes[spec.Volumes[i].Name] = sourceOf(namespace, &spec.Volumes[i])
+	}
+	return volumes
+}
+
 // mountsOf returns the mounts of a container, without their locations.
 func mountsOf(volumes map[string]*source, c *corev1.Container, isInit bool) []Mount {
 	uses := slices.Clone(c.VolumeMounts)
@@ -86,6 +91,20 @@ func mountsOf(volumes map[string]*source, c *corev1.Container, isInit bool) []Mo
 		}
 	}
 	return mounts
+}
+
+// PathBytes estimates the total length of the locations of a pod's mounts. Each repeats the source of its volume, so
+// they can be much longer than the spec. PathBytes does not build them.
+func PathBytes(spec *corev1.PodSpec) (total int) {
+	volumes := sourcesOf("", spec)
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		for _, m := range mountsOf(volumes, &c, false) {
+			if top := volumes[m.Volume.Name].top; top != "" {
+				total += len(top) + len(m.SubPath)
+			}
+		}
+	}
+	return total
 }
 
 // Written returns the sorted locations that the containers of a pod can write.
