@@ -25,8 +25,7 @@ type Mount struct {
 	// PerPod is set for a subPathExpr, which usually gives each pod its own part of Location.
 	PerPod bool
 	// Location includes SubPath. It is empty unless the mount is data: a claim, a network volume, or a host
-	// directory or disk that is not part of the host's system. In a pod with more than maxParts mounts, it is
-	// the whole volume.
+	// directory or disk that is not part of the host's system.
 	Location Location
 	Writable bool
 }
@@ -36,10 +35,6 @@ func (m Mount) WritesData() bool { return m.Writable && m.Location != "" }
 
 // Contains reports whether a path of the container is in the mount.
 func (m Mount) Contains(name string) bool { return contains(m.Path, path.Clean(name)) }
-
-// maxParts is the number of mounts up to which a pod's subPaths are told apart. A template can have tens of thousands,
-// and each location repeats the source of its volume, is recorded, and is compared with those of all namespaces.
-const maxParts = 1000
 
 // Mounts returns the mounts of all containers of a pod, in the order of the spec. They point into spec.
 func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
@@ -55,11 +50,7 @@ func Mounts(namespace string, spec *corev1.PodSpec) []Mount {
 	}
 
 	for i, m := range mounts {
-		if len(mounts) > maxParts {
-			mounts[i].Location = volumes[m.Volume.Name].whole
-		} else {
-			mounts[i].Location = volumes[m.Volume.Name].locate(m.SubPath)
-		}
+		mounts[i].Location = volumes[m.Volume.Name].locate(m.SubPath)
 	}
 	return mounts
 }

@@ -1,8 +1,6 @@
 package poddata
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -14,17 +12,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 )
 
-// maxSource limits the bytes that a volume's source, and a subPath, add to a location. The API accepts any length.
-const maxSource = 4096
-
 // A source is where a volume has its files.
 type source struct {
 	volume   *corev1.Volume
 	readOnly bool
 	// top is the volume's top directory, or "" if it does not outlive the pod.
 	top Location
-	// whole is top if that is data, and otherwise "".
-	whole Location
 }
 
 func sourceOf(namespace string, v *corev1.Volume) *source {
@@ -48,12 +41,6 @@ func sourceOf(namespace string, v *corev1.Volume) *source {
 	default:
 		s.readOnly = v.EmptyDir == nil && v.Ephemeral == nil
 	}
-
-	if len(s.top) > maxSource {
-		const kept = 256 // It has the kind and the namespace.
-		s.top = Location(fmt.Sprintf("%s...%x", strings.ToValidUTF8(string(s.top[:kept]), ""), sha256.Sum256([]byte(s.top))))
-	}
-	s.whole = s.locate("")
 	return s
 }
 
@@ -61,9 +48,6 @@ func sourceOf(namespace string, v *corev1.Volume) *source {
 func (s *source) locate(subPath string) Location {
 	if s.top == "" {
 		return ""
-	}
-	if len(subPath) > maxSource {
-		subPath = "" // No such path can be mounted.
 	}
 	top, isHostPath := s.top.HostPath()
 	if !isHostPath {

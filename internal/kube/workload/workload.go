@@ -10,6 +10,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 // A Key identifies a workload.
@@ -19,8 +20,7 @@ func (k Key) String() string { return k.Kind + " " + k.Namespace + "/" + k.Name 
 
 // IsValid reports whether a workload in the API could have the key. The API accepts any text in an owner reference.
 func (k Key) IsValid() bool {
-	const maxKind, maxName = 63, 253
-	return isName(k.Kind, maxKind) && isName(k.Name, maxName)
+	return isName(k.Kind, validation.DNS1035LabelMaxLength) && isName(k.Name, validation.DNS1123SubdomainMaxLength)
 }
 
 // isName reports whether text has only the letters, digits, dots and dashes of a DNS name.

@@ -17,10 +17,6 @@ import (
 // it is all that is left of the pod's spec.
 const sandboxAnnotation = "holdfast.dev/sandbox.writer"
 
-// maxRecord limits that annotation, in bytes. The runtime lists the sandboxes of all pods in one message of 16 MiB.
-// A pod with a larger record is recorded without its data, so no successor waits for it once its spec is gone.
-const maxRecord = 64 << 10
-
 // A Writer is a pod with the data that it can write.
 type Writer struct {
 	Workload workload.Key       `json:"workload"`
@@ -57,11 +53,7 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
-	w := WriterOf(pod)
-	record, _ := json.Marshal(w) // it has no field that can fail
-	if len(record) > maxRecord {
-		record, _ = json.Marshal(Writer{Static: w.Static})
-	}
+	record, _ := json.Marshal(WriterOf(pod)) // it has no field that can fail
 	annotations[sandboxAnnotation] = string(record)
 	return annotations
 }
@@ -70,7 +62,7 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writer {
 	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true, Started: true}
 	for _, sandbox := range status.Sandboxes {
-		if json.Unmarshal([]byte(sandbox.GetAnnotations()[sandboxAnnotation]), &w) == nil {
+		if json.Unmarshal([]byte(sandbox.GetAnnotations()[sandboxAnnotation]), &w) == nil && w.Workload.Name != "" {
 			return w
 		}
 	}
