@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
@@ -280,22 +279,7 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 		s.Index.Volumes = append(s.Index.Volumes, v)
 		s.Index.Omitted = append(s.Index.Omitted, omittedInside...)
 	}
-	if len(b.Claims.Only) == 0 {
-		omitTooSparse(&s.Index)
-	}
 	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(ctx, s.Objects))
 	s.OmitHostPaths(s.Index.Volumes)
 	return unreadable, context.Cause(ctx)
-}
-
-// omitTooSparse omits the claims whose holes would prolong the backup, and each restore of it, by too much.
-func omitTooSparse(index *archive.Index) {
-	inflation := map[string]coverage.Inflation{}
-	for _, v := range index.Volumes {
-		inflation[v.Claim] = coverage.Inflation{Bytes: v.Holes, Space: v.Usage.Space}
-	}
-	reason := coverage.ErrTooSparse.Error() + ": remove its largest sparse files, or back it up separately with --claim"
-	for _, claim := range sets.List(coverage.TooSparse(inflation)) {
-		index.Omit(claimdata.Omission{Claim: claim, Reason: reason, Missing: true})
-	}
 }

@@ -2,7 +2,6 @@ package coverage
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -46,41 +45,4 @@ func IsClaim(name string) bool { return strings.Index(name, "/") > 0 }
 func namespaceOf(claim string) string {
 	namespace, _, _ := strings.Cut(claim, "/")
 	return namespace
-}
-
-// A backup or its restore takes time for each hole of a sparse file, and restic also for each hard link, although
-// neither takes space. Without a limit, a pod could make them last for years.
-const (
-	// InflationFactor times the space of a volume counts as ordinary. Compression alone can account for that much.
-	InflationFactor = 4
-	// maxInflation is the number of bytes beyond that which the claims of one namespace may have together.
-	maxInflation = 1 << 40
-)
-
-// ErrTooSparse is the reason for omitting a claim that TooSparse has returned.
-var ErrTooSparse = errors.New("the claims of its namespace have more than 1 TiB of holes or hard links")
-
-// An Inflation compares the bytes that take a backup's time with the bytes of space that a volume uses.
-type Inflation struct{ Bytes, Space int64 }
-
-// TooSparse returns the claims to omit so that no namespace exceeds maxInflation. It ignores host directories, which
-// only the owner can choose.
-func TooSparse(volumes map[string]Inflation) sets.Set[string] {
-	byNamespace := map[string]map[string]int64{}
-	for name, v := range volumes {
-		if !IsClaim(name) {
-			continue
-		}
-		namespace := namespaceOf(name)
-		if byNamespace[namespace] == nil {
-			byNamespace[namespace] = map[string]int64{}
-		}
-		byNamespace[namespace][name] = max(0, v.Bytes-InflationFactor*v.Space)
-	}
-
-	omitted := sets.New[string]()
-	for _, costs := range byNamespace {
-		maps.Copy(omitted, Overflow(costs, maxInflation))
-	}
-	return omitted
 }

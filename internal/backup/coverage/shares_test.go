@@ -26,17 +26,3 @@ func TestOverflow(t *testing.T) {
 		}
 	}
 }
-
-func TestTooSparse(t *testing.T) {
-	const tib = 1 << 40
-	got := TooSparse(map[string]Inflation{
-		"a/at-the-limit": {Bytes: tib},
-		"a/compressed":   {Bytes: 8 * tib, Space: 2 * tib},
-		"b/larger":       {Bytes: tib * 3 / 4},
-		"b/smaller":      {Bytes: tib / 2},
-		"/srv/images":    {Bytes: 8 * tib},
-	})
-	if want := sets.New("b/larger"); !got.Equal(want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-}

@@ -24,8 +24,6 @@ const (
 	CommitLock = "backup-commit.lock"
 	// StatusLock is locked while a run changes the recorded status.
 	StatusLock = "backup-status.lock"
-	// InflatedLock is locked while a scheduled run stores volumes that consist mostly of holes or hard links.
-	InflatedLock = "backup-inflated.lock"
 	// claimsLock makes a scheduled backup and the operator's commands take turns. The agent rejects a second
 	// request for a claim, so either could otherwise make the other fail. Commands share the lock for as long
 	// as they use claims, and a scheduled backup locks it exclusively for each freeze.

@@ -25,7 +25,7 @@ import (
 // This file tests that what a pod creates in its claim affects no other claim, and is backed up like any other data.
 
 func (h *host) nestTooDeeply(claim string) {
-	testkit.Must(h.T, os.MkdirAll(filepath.Join(h.Dir(claim), strings.Repeat("d/", 1001)), 0o755))
+	testkit.Must(h.T, os.MkdirAll(filepath.Join(h.Dir(claim), strings.Repeat("d/", 1600)), 0o755))
 }
 
 func TestNamesOfTheNodeSurviveABackup(t *testing.T) {
@@ -156,32 +156,15 @@ func TestNodeIsRestoredWithoutRetractedClaim(t *testing.T) {
 	h.WantNote(saved, media)
 }
 
-func TestFileOmitsTooSparseClaim(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		step string
-		only []string
-		want int
-	}{
-		"before its survey": {step: "measuring the claims", want: 1},
-		"after its survey":  {step: "writing ", want: 1},
-		"it is named":       {step: "measuring the claims", only: []string{db}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			h := newHost(t)
-			progress := &backuphost.Steps{T: t, OnStep: func(text string) {
-				if strings.HasPrefix(text, test.step) {
-					testkit.Must(t, os.Truncate(h.NoteFile(db), 2<<40))
-				}
-			}}
-			cfg := backupfile.Config{Instance: h.Instance, File: h.BackupDisk + "/node.backup", Volumes: true, Progress: progress}
-			cfg.Claims.Only = test.only
-			done, err := backupfile.Create(t.Context(), cfg)
-			testkit.Must(t, err)
-			if missing := done.Missing(); len(missing) != test.want || (test.want > 0 && missing[0].Claim != db) {
-				t.Errorf("got the missing claims %v", missing)
-			}
-		})
+func TestFileHasVerySparseClaim(t *testing.T) {
+	h := newHost(t)
+	testkit.Must(t, os.Truncate(h.NoteFile(db), 2<<40))
+
+	cfg := backupfile.Config{Instance: h.Instance, File: h.BackupDisk + "/node.backup", Volumes: true, Progress: &backuphost.Steps{T: t}}
+	done, err := backupfile.Create(t.Context(), cfg)
+	testkit.Must(t, err)
+	if missing := done.Missing(); len(missing) > 0 {
+		t.Errorf("got the missing claims %v", missing)
 	}
 }
 

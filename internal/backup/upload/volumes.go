@@ -132,7 +132,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
 	}
 
-	pending := u.groups(ctx, u.rejectTooSparse(readable, batches))
+	pending := u.groups(ctx, readable)
 	for len(pending) > 0 {
 		// A pod can make restic stall for minutes on each of its claims. So after one failure, the other groups of that
 		// namespace are stored last.
@@ -144,10 +144,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		for _, v := range group {
 			ids = append(ids, v.ID())
 		}
-		err := u.inTurn(ctx, group, func() error {
-			return u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) })
-		})
-		if err != nil {
+		if err := u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) }); err != nil {
 			return err
 		}
 	}
@@ -181,7 +178,7 @@ func (u *volumeUpload) survey(ctx context.Context, t coverage.Target) ([]claimda
 	}
 
 	omitted, err := u.session.Survey(ctx, t.Volume)
-	return append(omitted, t.Omissions()...), err
+	return append(omitted, t.Omissions()...), cmp.Or(err, checkApparentSize(t.Volume))
 }
 
 // groups returns the volumes that are stored as of one instant, the smallest group first: those of an
@@ -238,7 +235,7 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 		}
 		// The storage may have had a short outage, which must not cost the volumes their backup. But pods that are
 		// frozen during the upload may have waited for a stalled restic, and another attempt would double their outage.
-		if !u.hasFrozen(group) || isInflated(group) {
+		if !u.hasFrozen(group) {
 			u.Progress.Step(fmt.Sprintf("%s: trying again after: %v", group[0].Claim, err))
 			stored, err = store()
 		}
@@ -265,9 +262,6 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 			// The usual remedy, the mode frozen, would stop the pods until all of the volume is read, in each run.
 			o.failure.Hint = "on its filesystem, each backup copies all files: free that much space; or, " + offsite.FullReadHint(v.ClaimUID != "")
 		}
-		if isInflated(group) && errors.Is(err, claimdata.ErrNoSpace) {
-			o.failure.Hint = "free some space, or exclude its large sparse files; the mode frozen has no effect on a volume that has them"
-		}
 		outcomes = append(outcomes, o)
 	}
 	return outcomes, nil
@@ -281,14 +275,9 @@ func (u *volumeUpload) hasFrozen(group []*claimdata.Volume) bool {
 // storeConsistent stores volumes as of one instant, for which their pods are frozen.
 func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.Volume) ([]claimdata.Stored, error) {
 	cfg := claimdata.StoreConfig{
-		Repository: bounded(volumeRepository{u.job}, group),
+		Repository: volumeRepository{u.job},
 		WorkDir:    u.workDir,
 		InPlace:    u.hasFrozen(group),
-	}
-	if cfg.InPlace && isInflated(group) {
-		// No other volume can be frozen or restored during a freeze.
-		u.Progress.Step(fmt.Sprintf("Warning: %s: using the mode consistent, because its holes and hard links would prolong the freeze", group[0].Claim))
-		cfg.InPlace = false
 	}
 	stored, err := u.session.Store(ctx, group, cfg)
 	if err == nil || ctx.Err() != nil || repository.IsFailure(err) || errors.Is(err, claimdata.ErrNoSpace) {
@@ -305,7 +294,7 @@ func (u *volumeUpload) storeConsistent(ctx context.Context, group []*claimdata.V
 
 // storeLive stores a volume while its pods keep running, so its files may be of different instants.
 func (u *volumeUpload) storeLive(ctx context.Context, v *claimdata.Volume) ([]claimdata.Stored, error) {
-	volumes := bounded(volumeRepository{u.job}, []*claimdata.Volume{v})
+	volumes := volumeRepository{u.job}
 	_, last, _ := u.catalog.Load().LastWith(u.Node.ID, v.Claim, string(v.ClaimUID))
 	stored, err := u.session.StoreLive(ctx, v, last.Snapshot, volumes)
 	if errors.Is(err, claimdata.ErrIncomplete) && last.Snapshot != "" {

@@ -51,8 +51,8 @@ func TestUnreadableClaimKeepsItsLastBackup(t *testing.T) {
 		},
 		"its directories are nested too deeply": {func(h host) {
 			h.SetApplications(control.Application{Name: "shop", Claims: []string{db, media}})
-			testkit.Must(h.T, os.MkdirAll(filepath.Join(h.Dir(db), strings.Repeat("d/", 1001)), 0o755))
-		}, "1000 levels"},
+			testkit.Must(h.T, os.MkdirAll(filepath.Join(h.Dir(db), strings.Repeat("d/", 1600)), 0o755))
+		}, "3072 bytes"},
 		"its annotation is invalid": {func(h host) { h.Annotate(db, wellknown.Backup, "tyop") }, "tyop"},
 		"its pod cannot be frozen": {func(h host) {
 			h.SetApplications(control.Application{Name: "shop", Claims: []string{db}})

@@ -19,8 +19,8 @@ func TestLimits(t *testing.T) {
 		path string
 		want error
 	}{
-		"deepest":  {strings.Repeat("d/", maxDepth), nil},
-		"too deep": {strings.Repeat("d/", maxDepth+1), ErrTooDeep},
+		"deepest":  {strings.Repeat("d/", maxPath/2), nil},
+		"too deep": {strings.Repeat("d/", maxPath/2+1), ErrTooDeep},
 		"longest":  {"n" + long, nil},
 		"too long": {"nn" + long, ErrTooDeep},
 	} {

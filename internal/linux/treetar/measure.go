@@ -35,8 +35,6 @@ type Survey struct {
 	// Length is the sum of the sizes of its regular files, with their holes, and once for each hard link. It does
 	// not exceed 1 EiB.
 	Length int64
-	// Holes estimates the bytes in the holes of its files. It does not exceed 1 EiB.
-	Holes int64
 	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
 	Subvolumes bool
 	// Mounts are the mount points inside it, relative to its top. Their content is not part of it.
@@ -58,9 +56,8 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 		if e.kind() == unix.S_IFREG {
 			s.Length = min(s.Length+int64(min(e.stat.Size, maxLength)), maxLength)
 			// Each hard link counts for its share, so that the file counts once in total.
-			links := int64(max(e.stat.Nlink, 1))
-			bytes = int64(e.allocated()) / links
-			s.Holes = min(s.Holes+e.holes()/links, maxLength)
+			allocated := min(e.stat.Size, e.stat.Blocks*512)
+			bytes = int64(allocated / uint64(max(e.stat.Nlink, 1)))
 		}
 		isDir := e.kind() == unix.S_IFDIR
 		s.Bytes += bytes
@@ -77,8 +74,3 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 	err := walker{visit: visit, visitMount: visitMount, skipTooDeep: skipTooDeep, inUse: true}.walk(ctx, tree)
 	return s, err
 }
-
-// allocated returns the bytes of a regular file that are not in holes.
-func (e *entry) allocated() uint64 { return min(e.stat.Size, e.stat.Blocks*512) }
-
-func (e *entry) holes() int64 { return int64(min(e.stat.Size-e.allocated(), maxLength)) }

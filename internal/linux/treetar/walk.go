@@ -59,9 +59,8 @@ func (n node) open(flags int) (*os.File, error) {
 // An entry is a file that walk has found.
 type entry struct {
 	node
-	path  string // relative to the top of the tree, which is "."
-	depth int    // the number of names in path, and 0 for the top
-	stat  unix.Statx_t
+	path string // relative to the top of the tree, which is "."
+	stat unix.Statx_t
 }
 
 func newEntry(n node, path string) (*entry, error) {
@@ -88,8 +87,6 @@ type Tree struct {
 	Foreign []string
 	// Internal lists the paths of stages and trashes. They are like foreign files, even if they are directories.
 	Internal []string
-	// MaxHoles, unless it is 0, is the number of bytes in holes above which [Writer.WriteTree] fails.
-	MaxHoles int64
 }
 
 // A walker visits a tree, each directory directly before its content.
@@ -174,7 +171,6 @@ func (w walker) walkChild(ctx context.Context, parent *entry, n node) error {
 	if err != nil {
 		return w.fail(e.path, err)
 	}
-	e.depth = parent.depth + 1
 	switch err := e.checkLimits(); {
 	case err == nil:
 		return w.walkEntry(ctx, e)

@@ -14,9 +14,6 @@ const copyBuffer = 256 << 10
 // errChanged is returned for a file that shrinks or is replaced while it is copied.
 var errChanged = errors.New("the file changed while it was read")
 
-// errTooSparse is returned for a tree that exceeds [Tree.MaxHoles].
-var errTooSparse = errors.New("the sparse files have become much larger since they were measured")
-
 // A Writer writes trees into a tar stream. The caller may add other entries through the embedded
 // writer, and closes it.
 type Writer struct {
@@ -39,7 +36,6 @@ func NewWriter(stream io.Writer, progress func(bytes int64)) *Writer {
 // WriteTree writes a tree, which must not change meanwhile, under the name top.
 func (w *Writer) WriteTree(ctx context.Context, tree Tree, top string) error {
 	links := hardLinks{}
-	var holes int64
 	visit := func(e *entry) error {
 		w.progress(0)
 		h, err := links.header(e)
@@ -57,10 +53,6 @@ func (w *Writer) WriteTree(ctx context.Context, tree Tree, top string) error {
 		}
 		if h.Size == 0 {
 			return w.WriteHeader(h)
-		}
-		holes = min(holes+e.holes(), maxLength)
-		if tree.MaxHoles > 0 && holes > tree.MaxHoles {
-			return errTooSparse
 		}
 		f, err := e.openContent()
 		if err != nil {

@@ -3,30 +3,11 @@ package treetar
 import (
 	"archive/tar"
 	"bytes"
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
-
-func TestHolesAreMeasuredAndBounded(t *testing.T) {
-	const size = 1 << 30
-	tree := Tree{Dir: t.TempDir(), MaxHoles: size}
-	file := filepath.Join(tree.Dir, "sparse")
-	must(t, os.WriteFile(file, nil, 0o600), os.Truncate(file, size), os.Link(file, file+"-link"))
-	survey, err := Measure(t.Context(), tree)
-	must(t, err, NewWriter(io.Discard, noProgress).WriteTree(t.Context(), tree, "."))
-	if survey.Holes != size {
-		t.Errorf("got %d bytes of holes, want %d", survey.Holes, size)
-	}
-
-	must(t, os.Truncate(file, size+1))
-	if err := NewWriter(io.Discard, noProgress).WriteTree(t.Context(), tree, "."); !errors.Is(err, errTooSparse) {
-		t.Errorf("got %v, want errTooSparse", err)
-	}
-}
 
 func TestStreamResumesAfterAFailure(t *testing.T) {
 	const data = 2*copyBuffer + 1

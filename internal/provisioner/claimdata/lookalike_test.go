@@ -184,7 +184,7 @@ func TestRestoreWithFullRootDirectory(t *testing.T) {
 }
 
 func TestTooDeepVolume(t *testing.T) {
-	deep := files{strings.Repeat("d/", 1000) + "f": ""}
+	deep := files{strings.Repeat("d/", 1600) + "f": ""}
 	for name, create := range map[string]func(*testNode) *Volume{
 		"directory": func(n *testNode) *Volume { return n.directory("db", deep) },
 		"device": func(n *testNode) *Volume {

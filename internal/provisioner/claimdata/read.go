@@ -76,7 +76,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 	v.Bytes = survey.Bytes
 	v.Usage = survey.Usage
-	v.setLengths(survey)
+	v.Length = survey.Length
 	v.hasSubvolumes = survey.Subvolumes
 	v.omittedPaths = tree.Foreign
 	v.Mount, err = s.separateMount(realPath(s.diskDir(v, at)))
@@ -125,18 +125,9 @@ func (s *Session) surveyDevice(ctx context.Context, v *Volume, at place) error {
 	}
 	return s.withTree(ctx, &member{Volume: v, at: at}, func(tree treetar.Tree) error {
 		survey, err := treetar.Measure(ctx, tree)
-		v.setLengths(survey)
+		v.Length = survey.Length
 		return cmp.Or(err, survey.TooDeep)
 	})
-}
-
-// setLengths records how long the files of a volume are, and limits the holes that a pod can add before they are read.
-func (v *Volume) setLengths(survey treetar.Survey) {
-	v.Length = survey.Length
-	v.Holes = survey.Holes
-	// The limit is generous, because files grow, and a reflink copy has holes in place of preallocated space.
-	const slack = 16 << 30
-	v.maxHoles = 2*survey.Holes + 4*survey.Space + slack
 }
 
 // isTempFile reports whether an enclave is a temporary file of the running command.
@@ -219,8 +210,5 @@ func (a archiver) read(ctx context.Context, m *member) error {
 		return a.readDevice(ctx, m.Volume, m.at.path, a.w, a.top(m.Claim))
 	}
 	a.progress.Begin(m.Claim, m.Bytes)
-	return a.withTree(ctx, m, func(tree treetar.Tree) error {
-		tree.MaxHoles = m.maxHoles
-		return a.w.WriteTree(ctx, tree, a.top(m.Claim))
-	})
+	return a.withTree(ctx, m, func(tree treetar.Tree) error { return a.w.WriteTree(ctx, tree, a.top(m.Claim)) })
 }

@@ -55,9 +55,8 @@ type Volume struct {
 	// Bytes estimates the size of the volume's content. It is 0 if the size is unknown.
 	Bytes int64 `json:"bytes,omitempty"`
 	Usage Usage `json:"usage,omitzero"`
-	// Length and Holes are as in [treetar.Survey]. They are 0 for a raw device.
+	// Length is [treetar.Survey.Length]. It is 0 for a raw device.
 	Length int64 `json:"-"`
-	Holes  int64 `json:"-"`
 	// Record is set only for a Directory.
 	Record *dirpool.Record `json:"record,omitempty"`
 	// Mount is the mount point of the volume's disk. It is empty if the node's root directory is below
@@ -87,8 +86,6 @@ type Volume struct {
 	excludedPaths []string
 	// hasSubvolumes indicates btrfs subvolumes inside the volume, which a btrfs snapshot would omit.
 	hasSubvolumes bool
-	// maxHoles is the [treetar.Tree.MaxHoles] of Read.
-	maxHoles int64
 }
 
 // ID identifies a claim or a host directory, and is a valid file name.
