@@ -8,18 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 )
 
-// The limits of the paths that one claim excludes. The index of a backup has each of them twice, and is shared by
-// all namespaces.
-const (
-	maxExcludedPaths = 500
-	maxExcludedBytes = 16 << 10
-)
-
 // ParseExcludePaths parses paths inside a volume, which commas or line breaks separate.
 func ParseExcludePaths(text string) (paths []string, _ error) {
-	if len(text) > maxExcludedBytes {
-		return nil, errTooManyExclusions
-	}
 	for field := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == '\n' }) {
 		field = strings.TrimSpace(field)
 		if field == "" {
@@ -31,11 +21,5 @@ func ParseExcludePaths(text string) (paths []string, _ error) {
 		}
 		paths = append(paths, filepath.Clean(field))
 	}
-	if len(paths) > maxExcludedPaths {
-		return nil, errTooManyExclusions
-	}
 	return paths, nil
 }
-
-var errTooManyExclusions = fmt.Errorf("the annotation %s may have %d paths and %d bytes: exclude whole directories",
-	wellknown.BackupExcludePaths, maxExcludedPaths, maxExcludedBytes)

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
@@ -223,9 +221,14 @@ func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) 
 		Claim:    key(claim),
 		ClaimUID: claim.UID,
 		Path:     localpv.Path(pv),
-		Spec:     recordedSpec(claim.Spec),
-		pv:       pv,
-		claim:    claim,
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      claim.Spec.AccessModes,
+			Resources:        claim.Spec.Resources,
+			StorageClassName: claim.Spec.StorageClassName,
+			VolumeMode:       claim.Spec.VolumeMode,
+		},
+		pv:    pv,
+		claim: claim,
 	}
 	switch {
 	case localpv.Mode(pv) == corev1.PersistentVolumeBlock:
@@ -240,37 +243,6 @@ func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) 
 		v.Kind = Path
 	}
 	return v, nil
-}
-
-// recordedSpec returns what a backup records of a claim's spec. All namespaces share the index of a backup, so the
-// result is small, although the API accepts any number of access modes and resources.
-func recordedSpec(spec corev1.PersistentVolumeClaimSpec) corev1.PersistentVolumeClaimSpec {
-	var modes []corev1.PersistentVolumeAccessMode
-	for _, mode := range spec.AccessModes {
-		if !slices.Contains(modes, mode) {
-			modes = append(modes, mode)
-		}
-	}
-	return corev1.PersistentVolumeClaimSpec{
-		AccessModes:      modes,
-		Resources:        corev1.VolumeResourceRequirements{Requests: storageOf(spec.Resources.Requests), Limits: storageOf(spec.Resources.Limits)},
-		StorageClassName: spec.StorageClassName,
-		VolumeMode:       spec.VolumeMode,
-	}
-}
-
-// storageOf drops the resources other than storage, which have no effect. It replaces a quantity that has more digits
-// than any size with the largest size.
-func storageOf(resources corev1.ResourceList) corev1.ResourceList {
-	const maxLength = 32
-	storage, ok := resources[corev1.ResourceStorage]
-	if !ok {
-		return nil
-	}
-	if len(storage.String()) > maxLength {
-		storage = *resource.NewQuantity(math.MaxInt64, resource.DecimalSI)
-	}
-	return corev1.ResourceList{corev1.ResourceStorage: storage}
 }
 
 func onHost(pv *corev1.PersistentVolume) bool { return pv.Spec.Local != nil || pv.Spec.HostPath != nil }
