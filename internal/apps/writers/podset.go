@@ -70,24 +70,19 @@ func podSetOfPods(key workload.Key, pods []*v1.Pod) podSet {
 	return podSet{key: key, replicas: int32(len(pods)), spec: spec, hasOwnClaims: true}
 }
 
-// specs returns the distinct specs of the replicas. No quota limits the replicas that a StatefulSet asks for, so
-// specs omits the later replicas once the memory for their locations would exceed a budget.
+// maxReplicas is how many replicas of a StatefulSet have their claims reserved. It can ask for billions, but no node
+// runs more. [excessReplicas] reports the others.
+const maxReplicas = 1000
+
+// specs returns the distinct specs of the replicas.
 func (s podSet) specs() []*v1.PodSpec {
-	const (
-		maxReplicas   = 1000 // no node runs more
-		budget        = 128 << 20
-		bytesPerMount = 8 << 10 // the longest location
-	)
 	count := min(s.replicas, 1)
 	if s.hasOwnClaims {
 		count = min(s.replicas, maxReplicas)
 	}
-
 	var specs []*v1.PodSpec
-	for replica, used := int32(0), 0; replica < count && used < budget; replica++ {
-		spec := s.spec(replica)
-		specs = append(specs, spec)
-		used += spec.Size() + bytesPerMount*len(poddata.Mounts(s.key.Namespace, spec))
+	for replica := range count {
+		specs = append(specs, s.spec(replica))
 	}
 	return specs
 }

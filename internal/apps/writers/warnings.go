@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -30,7 +31,7 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 
 	running, errRunning := a.runningWarnings(ctx, r, pods)
 	rollouts, errRollouts := a.rolloutWarnings(ctx, r, live)
-	warnings := slices.Concat(running, rollouts)
+	warnings := slices.Concat(running, rollouts, excessReplicas(live.StatefulSets))
 	if first := a.store.adoption().DeclinedFor; first != "" && a.cfg.Enforced == nil {
 		warnings = append(warnings, health.Problem{
 			Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Node(node), Field: "oneWriter",
@@ -39,6 +40,20 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 		})
 	}
 	return warnings, errors.Join(errRunning, errRollouts)
+}
+
+// excessReplicas reports each StatefulSet that has claims for more than maxReplicas.
+func excessReplicas(all []*appsv1.StatefulSet) (warnings []health.Problem) {
+	for _, set := range all {
+		if s := podSetOf(set); s.hasOwnClaims && s.replicas > maxReplicas {
+			warnings = append(warnings, health.Problem{
+				Code: health.IneffectiveField, Severity: health.Warning, Object: workloads.Ref(kindStatefulSet, set), Field: "spec.replicas",
+				Message: fmt.Sprintf("it has %d replicas, and the node keeps other workloads away from the claims of only the first %d", s.replicas, maxReplicas),
+				Hint:    "lower the number of replicas",
+			})
+		}
+	}
+	return warnings
 }
 
 // runningWarnings reports each workload that has a running pod with the program and data of another pod.
