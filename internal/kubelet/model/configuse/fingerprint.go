@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -36,8 +35,7 @@ type fingerprint struct {
 
 // Fingerprint identifies the values that a container would read if it started now, and that it never
 // reads again: those of its environment and its subPath mounts. It returns "" for a container that
-// refers to no ConfigMap or Secret in these ways, if the state of an object is unknown, and if the
-// names or values exceed their limits.
+// refers to no ConfigMap or Secret in these ways, and if the state of an object is unknown.
 func Fingerprint(pod *v1.Pod, c *v1.Container, get Getter, key KeyFunc) string {
 	if !readsOnce(pod, c) {
 		return ""
@@ -98,13 +96,12 @@ func subPathReferences(pod *v1.Pod, m v1.VolumeMount) []podvolumes.Use {
 }
 
 func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (fingerprint, error) {
-	left := budget(maxNameBytes)
-	all, err := variables(pod, c, get, &left)
+	all, err := variables(pod, c, get)
 	if err != nil {
 		return fingerprint{}, err
 	}
 	for _, m := range c.VolumeMounts {
-		files, err := subPathFiles(pod, m, get, &left)
+		files, err := subPathFiles(pod, m, get)
 		if err != nil {
 			return fingerprint{}, err
 		}
@@ -112,12 +109,8 @@ func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (finge
 	}
 
 	names := map[string][]string{} // by object
-	content := budget(maxValueBytes)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		v := all[name]
-		if err := content.spend(v.size()); err != nil {
-			return fingerprint{}, err
-		}
 		object := string(v.from.Kind) + " " + v.from.Name
 		names[object] = append(names[object], name)
 	}
@@ -146,36 +139,12 @@ func newFingerprint(pod *v1.Pod, c *v1.Container, get Getter, key []byte) (finge
 	return f, nil
 }
 
-// Limits on the work for one fingerprint. A small spec can refer to a large object thousands of times.
-const (
-	maxNameBytes  = 8 << 20
-	maxValueBytes = 128 << 20
-	// entryOverhead is what each reference and each name costs in addition to its length.
-	entryOverhead = 64
-)
-
-var errTooLarge = errors.New("the container's configuration is too large for a fingerprint")
-
-// A budget is the number of bytes that may still be processed.
-type budget int
-
-func (b *budget) spend(size int) error {
-	*b -= budget(size + entryOverhead)
-	if *b < 0 {
-		return errTooLarge
-	}
-	return nil
-}
-
 // values contains what a container gets from ConfigMaps and Secrets, by variable or by path.
 type values map[string]value
 
 // add adds the values of a reference, which replace earlier ones of the same name. A missing object
 // or key adds nothing.
-func (vs values) add(r podvolumes.Use, get Getter, left *budget) error {
-	if err := left.spend(0); err != nil {
-		return err
-	}
+func (vs values) add(r podvolumes.Use, get Getter) error {
 	object, err := get(r.Object)
 	if apierrors.IsNotFound(err) {
 		return nil
@@ -184,9 +153,6 @@ func (vs values) add(r podvolumes.Use, get Getter, left *budget) error {
 		return err
 	}
 	for _, item := range selected(r, object) {
-		if err := left.spend(len(r.Prefix) + len(item.Path)); err != nil {
-			return err
-		}
 		if v, found := valueOf(r, object, item.Key); found {
 			vs[r.Prefix+item.Path] = v
 		}
@@ -195,10 +161,10 @@ func (vs values) add(r podvolumes.Use, get Getter, left *budget) error {
 }
 
 // variables returns the part of a container's environment that comes from ConfigMaps and Secrets.
-func variables(pod *v1.Pod, c *v1.Container, get Getter, left *budget) (values, error) {
+func variables(pod *v1.Pod, c *v1.Container, get Getter) (values, error) {
 	vs := values{}
 	for _, r := range podvolumes.EnvUses(pod, c) {
-		if err := vs.add(r, get, left); err != nil {
+		if err := vs.add(r, get); err != nil {
 			return nil, err
 		}
 	}
@@ -213,10 +179,10 @@ func variables(pod *v1.Pod, c *v1.Container, get Getter, left *budget) (values, 
 }
 
 // subPathFiles returns the files that a subPath mount exposes, by their path in the container.
-func subPathFiles(pod *v1.Pod, m v1.VolumeMount, get Getter, left *budget) (values, error) {
+func subPathFiles(pod *v1.Pod, m v1.VolumeMount, get Getter) (values, error) {
 	volume := values{}
 	for _, r := range subPathReferences(pod, m) {
-		if err := volume.add(r, get, left); err != nil {
+		if err := volume.add(r, get); err != nil {
 			return nil, err
 		}
 	}
@@ -226,9 +192,6 @@ func subPathFiles(pod *v1.Pod, m v1.VolumeMount, get Getter, left *budget) (valu
 	for name, v := range volume {
 		name = path.Clean(name)
 		if name == subPath || strings.HasPrefix(name, dir) {
-			if err := left.spend(len(m.MountPath)); err != nil {
-				return nil, err
-			}
 			files[path.Join("/", m.MountPath, strings.TrimPrefix(name, subPath))] = v
 		}
 	}

@@ -32,7 +32,7 @@ func TestFingerprintEncodingIsStable(t *testing.T) {
 	}
 }
 
-func TestFingerprintIsBounded(t *testing.T) {
+func TestLargeConfigurationIsHashedInPlace(t *testing.T) {
 	list := func(count int, format string) string {
 		var text strings.Builder
 		for i := range count {
@@ -49,12 +49,10 @@ func TestFingerprintIsBounded(t *testing.T) {
 	for name, tc := range map[string]struct {
 		container string
 		data      map[string]string
-		known     bool
 	}{
-		"within the limits": {"envFrom: " + list(60, envFrom), large, true},
-		"large values":      {"envFrom: " + list(130, envFrom), large, false},
-		"many names":        {"envFrom: " + list(400, envFrom), many, false},
-		"subPath mounts":    {"volumeMounts: " + list(13, "{name: v, subPath: d, mountPath: /m%d}"), large, false},
+		"large values":   {"envFrom: " + list(130, envFrom), large},
+		"many names":     {"envFrom: " + list(400, envFrom), many},
+		"subPath mounts": {"volumeMounts: " + list(13, "{name: v, subPath: d, mountPath: /m%d}"), large},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := newPod(t, tc.container, "configMap: {name: a, items: "+list(10, "{key: k, path: d/%d}")+"}")
@@ -63,10 +61,10 @@ func TestFingerprintIsBounded(t *testing.T) {
 			runtime.ReadMemStats(&before)
 			got := fingerprintOf(pod, get)
 			runtime.ReadMemStats(&after)
-			if known := got != ""; known != tc.known {
-				t.Errorf("known = %t, want %t", known, tc.known)
+			if got == "" {
+				t.Error("got no fingerprint")
 			}
-			if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 50 {
+			if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 100 {
 				t.Errorf("allocated %d MiB", allocated)
 			}
 		})
