@@ -135,7 +135,7 @@ func findContainers(match func(container *mountTable, inPod bool) *mount) (found
 		if err != nil || os.SameFile(root, ownRoot) {
 			continue // the process has exited, or is no container
 		}
-		table, err := readContainerMounts(process)
+		table, err := readMounts(process + "/mountinfo")
 		if err != nil {
 			continue
 		}

@@ -94,15 +94,6 @@ func readMounts(path string) (*mountTable, error) {
 	return newMountTable(infos), nil
 }
 
-// readContainerMounts returns the table of the process whose directory in /proc is process.
-func readContainerMounts(process string) (*mountTable, error) {
-	infos, err := mounttable.ReadContainer(process + "/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	return newMountTable(infos), nil
-}
-
 // tables returns every mount table that can be seen.
 func (v *view) tables() []*mountTable {
 	own, _ := v.mounts() // callers that depend on it have checked

@@ -107,7 +107,7 @@ func containerHazards(m *mount, known []*mountTable) hazards {
 		if seen[namespace] {
 			continue
 		}
-		table, err := readContainerMounts(process)
+		table, err := readMounts(process + "/mountinfo")
 		if err != nil {
 			continue // the process has exited
 		}

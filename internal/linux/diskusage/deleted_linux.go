@@ -43,67 +43,23 @@ type DeletedFile struct {
 	Bytes uint64 // allocated blocks
 }
 
-// A process chooses how much text the kernel prints about it: a path in its maps has no length limit,
-// and can be repeated for each mapping. A search therefore has a budget, in bytes.
-const (
-	searchBudget = 64 << 20
-	entryCost    = 256 // charged for each descriptor and each file that is inspected
-)
-
-var errBudget = errors.New("the budget of the search is used up")
-
 // DeletedFiles returns the deleted files that processes have open or mapped, which no walk finds. A
 // file appears once for each reference. Files without a mount, such as memfds, are omitted, and so
 // are all files before Linux 5.8. It contacts no file server.
 //
-// The result is a lower bound. It omits the processes that cannot be read, and the search ends early
-// when ctx is done or the processes together have used up its budget.
+// The result is a lower bound. It omits the processes that cannot be read, and the search ends when ctx is done.
 func DeletedFiles(ctx context.Context, pids ...int) []DeletedFile {
-	b := &budget{left: searchBudget, canceled: ctx.Err}
 	var all []DeletedFile
 	for _, pid := range pids {
-		all = append(all, deletedFilesOf(procDir(pid), b)...)
+		all = append(all, deletedFilesOf(ctx, procDir(pid))...)
 	}
 	return all
 }
 
-// A budget is the work that a search may still do.
-type budget struct {
-	left     int
-	canceled func() error
-}
-
-// spend charges n bytes, and returns an error if the search must end.
-func (b *budget) spend(n int) error {
-	b.left -= n
-	if b.left < 0 {
-		return errBudget
-	}
-	return b.canceled()
-}
-
-// A chargedReader charges what it reads to a budget.
-type chargedReader struct {
-	source io.Reader
-	budget *budget
-}
-
-func (r chargedReader) Read(p []byte) (int, error) {
-	if err := r.budget.spend(0); err != nil {
-		return 0, err
-	}
-	n, err := r.source.Read(p)
-	r.budget.left -= n
-	return n, err
-}
-
 // deletedFilesOf searches the process whose directory in /proc is dir.
-func deletedFilesOf(dir string, b *budget) (all []DeletedFile) {
+func deletedFilesOf(ctx context.Context, dir string) (all []DeletedFile) {
 	var mounts map[uint64]*mountinfo.Info
-	for link := range deletedLinks(dir, b) {
-		if b.spend(entryCost) != nil {
-			break
-		}
+	for link := range deletedLinks(ctx, dir) {
 		var s unix.Statx_t
 		err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS|unix.STATX_BTIME|unix.STATX_MNT_ID, &s)
 		if err != nil {
@@ -116,7 +72,7 @@ func deletedFilesOf(dir string, b *budget) (all []DeletedFile) {
 			continue
 		}
 		if mounts == nil {
-			if mounts, err = mountsOf(dir, b); err != nil {
+			if mounts, err = mountsOf(dir); err != nil {
 				break
 			}
 		}
@@ -129,10 +85,10 @@ func deletedFilesOf(dir string, b *budget) (all []DeletedFile) {
 }
 
 // deletedLinks yields the links in a process's fd and map_files directories that may be of deleted files.
-func deletedLinks(dir string, b *budget) iter.Seq[string] {
+func deletedLinks(ctx context.Context, dir string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for d, err := range procread.Descriptors(dir) {
-			if err != nil || b.spend(entryCost+len(d.Target)) != nil {
+			if err != nil || ctx.Err() != nil {
 				return
 			}
 			mayBeDeleted := d.TooLong || strings.HasSuffix(d.Target, deletedSuffix)
@@ -146,7 +102,7 @@ func deletedLinks(dir string, b *budget) iter.Seq[string] {
 			return
 		}
 		defer maps.Close()
-		for name := range deletedMappings(chargedReader{maps, b}) {
+		for name := range deletedMappings(ctx, maps) {
 			if !yield(dir + "map_files/" + name) {
 				return
 			}
@@ -156,10 +112,10 @@ func deletedLinks(dir string, b *budget) iter.Seq[string] {
 
 // deletedMappings yields the names in /proc/PID/map_files of the files in /proc/PID/maps that may be
 // deleted. That includes the file of each line that is too long for the buffer.
-func deletedMappings(maps io.Reader) iter.Seq[string] {
+func deletedMappings(ctx context.Context, maps io.Reader) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		lines := bufio.NewReader(maps)
-		for startsLine := true; ; {
+		for startsLine := true; ctx.Err() == nil; {
 			part, err := lines.ReadSlice('\n')
 			isClipped := errors.Is(err, bufio.ErrBufferFull)
 			if err != nil && !isClipped {
@@ -186,26 +142,20 @@ func mappingName(line []byte) (name string, ok bool) {
 
 // RootMount returns the mount at a process's root directory.
 func RootMount(pid int) (Mount, error) {
-	mounts, err := mounttable.ReadContainer(procDir(pid) + "mountinfo")
+	isRoot := func(m *mountinfo.Info) (skip, stop bool) { return m.Mountpoint != "/", m.Mountpoint == "/" }
+	mounts, err := mounttable.ReadFile(procDir(pid)+"mountinfo", isRoot)
 	if err != nil {
 		return Mount{}, err
 	}
-	for _, m := range mounts {
-		if m.Mountpoint == "/" {
-			return mountOf(m), nil
-		}
+	if len(mounts) == 0 {
+		return Mount{}, fmt.Errorf("the root directory of process %d is not a mount point", pid)
 	}
-	return Mount{}, fmt.Errorf("the root directory of process %d is not a mount point", pid)
+	return mountOf(mounts[0]), nil
 }
 
 // mountsOf returns the mounts that a process sees, by ID.
-func mountsOf(dir string, b *budget) (map[uint64]*mountinfo.Info, error) {
-	table, err := os.Open(dir + "mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	defer table.Close()
-	list, err := mounttable.Parse(chargedReader{table, b}, nil)
+func mountsOf(dir string) (map[uint64]*mountinfo.Info, error) {
+	list, err := mounttable.ReadFile(dir+"mountinfo", nil)
 	if err != nil {
 		return nil, err
 	}

@@ -88,7 +88,7 @@ func FuzzDeletedMappings(f *testing.F) {
 	f.Add("00400000-00452000 r-xp 00000000 08:02 173521 /a b (deleted)\n../..-1 x (deleted)\n")
 	valid := regexp.MustCompile(`^(0|[1-9a-f][0-9a-f]*)-(0|[1-9a-f][0-9a-f]*)$`)
 	f.Fuzz(func(t *testing.T, maps string) {
-		for name := range deletedMappings(strings.NewReader(maps)) {
+		for name := range deletedMappings(t.Context(), strings.NewReader(maps)) {
 			if !valid.MatchString(name) {
 				t.Errorf("%q is no name in map_files", name)
 			}
@@ -100,7 +100,7 @@ func TestLongLineOfMapsIsClipped(t *testing.T) {
 	const head, bufferSize = "01-02 r--p 0 08:02 1 /", 4096
 	forged := head + strings.Repeat("x", bufferSize-len(head)) + "a-b (deleted)\n"
 	maps := forged + "03-04 r--p 0 08:02 2 /kept\n05-06 r--p 0 08:02 3 /a (deleted)\n"
-	if got := slices.Collect(deletedMappings(strings.NewReader(maps))); !slices.Equal(got, []string{"1-2", "5-6"}) {
+	if got := slices.Collect(deletedMappings(t.Context(), strings.NewReader(maps))); !slices.Equal(got, []string{"1-2", "5-6"}) {
 		t.Errorf("got %q", got)
 	}
 }
@@ -125,22 +125,11 @@ func TestSearchEndsEarly(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	for name, dir := range map[string]string{"descriptors": fakeProcess(t, entries, 0), "mappings": fakeProcess(t, 0, entries)} {
-		count := func(b *budget) int { return len(slices.Collect(deletedLinks(dir, b))) }
-		if n := count(&budget{searchBudget, t.Context().Err}); n != entries {
-			t.Errorf("%s: found %d within the budget, want %d", name, n, entries)
+		if n := len(slices.Collect(deletedLinks(t.Context(), dir))); n != entries {
+			t.Errorf("%s: found %d, want %d", name, n, entries)
 		}
-		small := &budget{20 << 10, t.Context().Err}
-		if first, second := count(small), count(small); first == 0 || first == entries || second != 0 {
-			t.Errorf("%s: a small budget found %d in one process and %d in the next", name, first, second)
-		}
-		if n := count(&budget{searchBudget, canceled.Err}); n != 0 {
+		if n := len(slices.Collect(deletedLinks(canceled, dir))); n != 0 {
 			t.Errorf("%s: found %d after the cancellation", name, n)
 		}
-	}
-}
-
-func TestMountTableCountsTowardBudget(t *testing.T) {
-	if _, err := mountsOf(procDir(os.Getpid()), &budget{1, t.Context().Err}); err == nil {
-		t.Error("read the whole table with a budget of one byte")
 	}
 }

@@ -33,19 +33,6 @@ func ReadFile(path string, filter mountinfo.FilterFunc) ([]*mountinfo.Info, erro
 	return Parse(file, filter)
 }
 
-// maxContainerTable limits the table of a container, in bytes after clipping.
-const maxContainerTable = 16 << 20
-
-// ReadContainer is [ReadFile] for a process that may be in a container. Such a process can create a user namespace with
-// 100,000 mounts, so only the first 16 MiB of its table are returned.
-func ReadContainer(path string) ([]*mountinfo.Info, error) {
-	size := 0
-	return ReadFile(path, func(m *mountinfo.Info) (skip, stop bool) {
-		size += len(m.Root) + len(m.Mountpoint) + len(m.Options) + len(m.Optional) + len(m.FSType) + len(m.Source) + len(m.VFSOptions)
-		return false, size > maxContainerTable
-	})
-}
-
 // Parse is [Read] for the table in r. A path that is too long for a system call may be clipped. Its
 // beginning is preserved, so it still shows which directories contain it.
 func Parse(r io.Reader, filter mountinfo.FilterFunc) ([]*mountinfo.Info, error) {

@@ -1,8 +1,6 @@
 package mounttable
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -61,18 +59,5 @@ func TestAllFieldsLong(t *testing.T) {
 func TestMalformedLine(t *testing.T) {
 	if got, err := Parse(strings.NewReader("2 1 0:1 / /a/m rw\n"), nil); err == nil {
 		t.Errorf("got %v, want an error", got)
-	}
-}
-
-func TestTableOfContainerIsLimited(t *testing.T) {
-	const pathBytes = 16 << 10
-	const fitting = maxContainerTable / pathBytes
-	line := "2 1 8:1 /" + strings.Repeat("x", pathBytes) + " /data rw - ext4 /dev/sda1 rw\n"
-	path := filepath.Join(t.TempDir(), "mountinfo")
-	if err := os.WriteFile(path, []byte(strings.Repeat(line, fitting+10)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if mounts, err := ReadContainer(path); err != nil || len(mounts) > fitting || len(mounts) < fitting/2 {
-		t.Errorf("got %d mounts and %v, want about %d", len(mounts), err, fitting)
 	}
 }

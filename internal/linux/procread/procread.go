@@ -1,7 +1,7 @@
 // Package procread reads the parts of /proc/PID whose size the process chooses.
 //
 // A container needs no privileges to open millions of descriptors, or to declare gigabytes of its
-// memory to be its arguments. The functions here use a fixed amount of memory, and omit the excess.
+// memory to be its arguments. The functions here use a fixed amount of memory.
 //
 // The package has no state and is safe for concurrent use.
 package procread
@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	maxCmdline     = 64 << 10 // bytes
-	maxDescriptors = 1 << 20  // the kernel's default for fs.nr_open
-	namesPerRead   = 256
+	// maxCmdline is in bytes. Callers look for the node's own programs, whose command lines are far shorter.
+	maxCmdline   = 64 << 10
+	namesPerRead = 256
 )
 
 // Cmdline returns the first 64 KiB of the arguments of the process whose directory in /proc is dir.
@@ -41,11 +41,8 @@ type Descriptor struct {
 	TooLong bool   // the file's path exceeds PATH_MAX, so Target is empty
 }
 
-// Descriptors yields the open files of the process whose directory in /proc is dir, up to about a
-// million. An error ends the sequence.
-func Descriptors(dir string) iter.Seq2[Descriptor, error] { return descriptors(dir, maxDescriptors) }
-
-func descriptors(dir string, limit int) iter.Seq2[Descriptor, error] {
+// Descriptors yields the open files of the process whose directory in /proc is dir. An error ends the sequence.
+func Descriptors(dir string) iter.Seq2[Descriptor, error] {
 	return func(yield func(Descriptor, error) bool) {
 		fds, err := os.Open(filepath.Join(dir, "fd"))
 		if err != nil {
@@ -55,15 +52,14 @@ func descriptors(dir string, limit int) iter.Seq2[Descriptor, error] {
 		defer fds.Close()
 
 		target := make([]byte, unix.PathMax)
-		for left := limit; left > 0; {
-			names, err := fds.Readdirnames(min(left, namesPerRead))
+		for {
+			names, err := fds.Readdirnames(namesPerRead)
 			if err != nil {
 				if !errors.Is(err, io.EOF) {
 					yield(Descriptor{}, err)
 				}
 				return
 			}
-			left -= len(names)
 			for _, name := range names {
 				n, err := unix.Readlinkat(int(fds.Fd()), name, target)
 				d := Descriptor{Name: name, TooLong: errors.Is(err, unix.ENAMETOOLONG)}

@@ -21,7 +21,7 @@ func TestCmdlineIsClipped(t *testing.T) {
 	}
 }
 
-func TestDescriptorsAreLimited(t *testing.T) {
+func TestDescriptors(t *testing.T) {
 	const open = namesPerRead + 10
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "fd"), 0o700); err != nil {
@@ -33,17 +33,15 @@ func TestDescriptorsAreLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, limit := range []int{open - 5, open + 5} {
-		count := 0
-		for d, err := range descriptors(dir, limit) {
-			if err != nil || d.Target != "/file"+d.Name {
-				t.Fatalf("got %+v, %v", d, err)
-			}
-			count++
+	count := 0
+	for d, err := range Descriptors(dir) {
+		if err != nil || d.Target != "/file"+d.Name {
+			t.Fatalf("got %+v, %v", d, err)
 		}
-		if count != min(limit, open) {
-			t.Errorf("got %d of %d descriptors with a limit of %d", count, open, limit)
-		}
+		count++
+	}
+	if count != open {
+		t.Errorf("got %d descriptors, want %d", count, open)
 	}
 }
 
