@@ -56,21 +56,8 @@ func (n Network) request(port *servicePort, e exposure) hostport.Request {
 	return hostport.Request{
 		Port:   hostport.Port{Protocol: v1.Protocol(strings.ToUpper(e.protocol)), Number: int32(e.port), Addr: cmp.Or(e.addr, n.wildcard())},
 		Owner:  health.Object{Kind: "Service", Namespace: port.service.Namespace, Name: port.service.Name},
-		Labels: recordedSelector(port.selector),
+		Labels: port.selector,
 	}
-}
-
-// recordedSelector returns a Service's selector, or nil if it is too large to be saved with each of the Service's
-// ports. The selector only lets a Service share a port with the hostPort of its own pods.
-func recordedSelector(selector map[string]string) map[string]string {
-	const maxBytes = 1024
-	size := 0
-	for key, value := range selector {
-		if size += len(key) + len(value); size > maxBytes {
-			return nil
-		}
-	}
-	return selector
 }
 
 func (n Network) requests(ports []*servicePort) []hostport.Request {

@@ -32,13 +32,9 @@ func (c Config) pin(service *v1.Service) pin {
 	return c.Network.parsePin(service)
 }
 
-// maxRequested limits the entries of a pin, which each port of a Service has a copy of. The rest of a longer list
-// counts as one unusable entry.
-const maxRequested = 16
-
 func (n Network) parsePin(service *v1.Service) pin {
 	p := pin{set: true}
-	for _, text := range strings.SplitN(loadbalancer.RequestedAddresses(service), ",", maxRequested+1) {
+	for text := range strings.SplitSeq(loadbalancer.RequestedAddresses(service), ",") {
 		text = strings.TrimSpace(text)
 		addr := toAddr(netutils.ParseIPSloppy(text))
 		switch {
