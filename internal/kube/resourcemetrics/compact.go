@@ -170,31 +170,12 @@ func (e *encoder) pod(p *stats.PodStats, previousNamespace string) {
 		}
 	})
 	e.record(func() {
-		for _, v := range latest(withoutRepeatedClaims(p.VolumeStats), volumeKey) {
+		for _, v := range latest(p.VolumeStats, volumeKey) {
 			if v.PVCRef != nil {
 				e.record(func() { e.volume(v) })
 			}
 		}
 	})
-}
-
-// manyVolumes is the number of a pod's volumes beyond which each claim is reported once. A pod can mount one claim
-// under thousands of names, and a reader rejects a node's whole report if that has too many items.
-const manyVolumes = 64
-
-func withoutRepeatedClaims(volumes []stats.VolumeStats) []stats.VolumeStats {
-	if len(volumes) <= manyVolumes {
-		return volumes
-	}
-	var distinct []stats.VolumeStats
-	seen := map[string]bool{}
-	for _, v := range volumes {
-		if v.PVCRef != nil && !seen[v.PVCRef.Name] {
-			seen[v.PVCRef.Name] = true
-			distinct = append(distinct, v)
-		}
-	}
-	return distinct
 }
 
 func (e *encoder) container(c *stats.ContainerStats) {

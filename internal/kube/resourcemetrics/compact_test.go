@@ -167,7 +167,7 @@ func TestOneClaimUnderManyNames(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil || got != 1 {
-		t.Errorf("got %d volumes (%v), want 1", got, err)
+	if err != nil || got != 1000 {
+		t.Errorf("got %d volumes (%v), want 1000", got, err)
 	}
 }

@@ -32,10 +32,6 @@ type Download struct {
 
 // IsOf reports whether the download is that of a reference, however it is spelt. A digest overrides a tag.
 func (d Download) IsOf(image string) bool {
-	const maxReference = 1024 // The API accepts any length, and parsing takes time in proportion.
-	if len(image) > maxReference {
-		return false
-	}
 	own, errOwn := reference.ParseDockerRef(d.Image)
 	other, errOther := reference.ParseDockerRef(image)
 	return errOwn == nil && errOther == nil && own.String() == other.String()

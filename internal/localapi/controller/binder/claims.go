@@ -29,9 +29,6 @@ func claimKey(namespace, name string) string { return namespace + "/" + name }
 func planClaims(pod *corev1.Pod, snap *snapshot) (reasons unschedulable.Reasons, plan claimPlan) {
 	chosen := map[string]*corev1.PersistentVolume{}
 	for _, name := range workload.Claims(pod) {
-		if len(reasons) >= maxReasons {
-			break
-		}
 		claim := snap.claims[claimKey(pod.Namespace, name)]
 		switch {
 		case claim == nil:

@@ -135,10 +135,6 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 	return nil
 }
 
-// maxReasons limits the resources, and the claims, that a pod's status names. A pod can have tens of thousands, and the
-// pods of all namespaces wait while each is described.
-const maxReasons = 10
-
 // resourceReasons returns a reason for each resource of which pod requests more than the other pods leave
 // free.
 func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
@@ -165,9 +161,6 @@ func resourceReasons(pod *corev1.Pod, snap *snapshot) unschedulable.Reasons {
 	}
 
 	for _, name := range sortedNames(requests) {
-		if len(reasons) == maxReasons {
-			break
-		}
 		quantity := requests[name]
 		left := free[name]
 		isRequested := quantity.Cmp(apiresource.Quantity{}) > 0

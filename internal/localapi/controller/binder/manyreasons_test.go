@@ -11,7 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-func TestInsufficientResourcesAreBounded(t *testing.T) {
+func TestInsufficientResourcesAreAllNamed(t *testing.T) {
 	requests := corev1.ResourceList{}
 	for i := range 100 {
 		requests[corev1.ResourceName(fmt.Sprint("example.com/r", i))] = apiresource.MustParse("1")
@@ -19,20 +19,20 @@ func TestInsufficientResourcesAreBounded(t *testing.T) {
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: requests}}}}}
 	node := &corev1.Node{Status: corev1.NodeStatus{Allocatable: corev1.ResourceList{corev1.ResourcePods: apiresource.MustParse("10")}}}
 
-	if got := len(resourceReasons(pod, &snapshot{node: node})); got != maxReasons {
-		t.Errorf("got %d reasons, want %d", got, maxReasons)
+	if got := len(resourceReasons(pod, &snapshot{node: node})); got != 100 {
+		t.Errorf("got %d reasons, want %d", got, 100)
 	}
 }
 
-func TestMissingClaimsAreBounded(t *testing.T) {
+func TestMissingClaimsAreAllNamed(t *testing.T) {
 	var pod corev1.Pod
 	for i := range 100 {
 		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: fmt.Sprint("c", i)}}
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{VolumeSource: source})
 	}
 
-	if reasons, _ := planClaims(&pod, &snapshot{}); len(reasons) != maxReasons {
-		t.Errorf("got %d reasons, want %d", len(reasons), maxReasons)
+	if reasons, _ := planClaims(&pod, &snapshot{}); len(reasons) != 100 {
+		t.Errorf("got %d reasons, want %d", len(reasons), 100)
 	}
 }
 

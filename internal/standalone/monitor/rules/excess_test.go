@@ -7,15 +7,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-func TestProblemsOfOneObjectAreLimited(t *testing.T) {
+func TestAllProblemsOfOneObjectAreReported(t *testing.T) {
+	const perObject = 60
 	in := input(t)
 	for _, name := range []string{"a", "b"} {
-		for i := range 3 * maxPerObject {
+		for i := range perObject {
 			ingress := health.Object{Kind: "Ingress", Namespace: "ns", Name: name}
 			in.Reported = append(in.Reported, health.Problem{Code: health.IngressCertificateMissing, Object: ingress, Field: fmt.Sprint(i)})
 		}
 	}
-	if got := len(Evaluate(in)); got != 2*maxPerObject {
-		t.Errorf("got %d problems, want %d", got, 2*maxPerObject)
+	if got := len(Evaluate(in)); got != 2*perObject {
+		t.Errorf("got %d problems, want %d", got, 2*perObject)
 	}
 }

@@ -141,21 +141,7 @@ func Evaluate(in Input) []health.Problem {
 		problems[i].Severity = cmp.Or(problems[i].Severity, health.Error)
 	}
 	health.Sort(problems)
-	return withoutExcess(problems)
-}
-
-// maxPerObject limits the problems of one code on one object in the API. Each entry of a list can have
-// a problem, and the node tracks and announces each.
-const maxPerObject = 20
-
-// withoutExcess keeps the first maxPerObject problems of each code and namespaced object.
-func withoutExcess(problems []health.Problem) []health.Problem {
-	counts := map[health.Key]int{}
-	return slices.DeleteFunc(problems, func(p health.Problem) bool {
-		key := health.Key{Code: p.Code, Object: p.Object}
-		counts[key]++
-		return p.Object.Namespace != "" && counts[key] > maxPerObject
-	})
+	return problems
 }
 
 func newEvaluation(in Input) *evaluation {
