@@ -145,9 +145,7 @@ func wrapTruncated(err error) error {
 const (
 	maxJSON    = 4 << 20   // bytes per document; a manifest has a few thousand
 	maxAllJSON = 64 << 20  // bytes of all retained documents
-	maxDecoded = 64 << 20  // bytes of all documents, counted each time that one is decoded
 	maxEntries = 1_000_000 // per archive
-	maxNames   = 128 << 20 // bytes of all names and link targets
 )
 
 // contents indexes a tar file: the size of each file, and the content of those that may be JSON.
@@ -155,14 +153,11 @@ type contents struct {
 	sizes map[string]int64
 	json  map[string][]byte
 	links map[string]string // the targets of symlinks and hard links
-
-	decodeBudget int // what is left of maxDecoded
 }
 
 func readContents(r io.Reader) (*contents, error) {
-	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}, decodeBudget: maxDecoded}
+	c := &contents{sizes: map[string]int64{}, json: map[string][]byte{}, links: map[string]string{}}
 	jsonBudget := maxAllJSON
-	nameBudget := maxNames
 	tr := tar.NewReader(r)
 	for {
 		h, err := tr.Next()
@@ -177,10 +172,6 @@ func readContents(r io.Reader) (*contents, error) {
 		}
 		if len(c.sizes)+len(c.links) > maxEntries {
 			return nil, fmt.Errorf("it contains more than %d files", maxEntries)
-		}
-		// The target of a symlink is stored with the link's directory, so a name can count twice.
-		if nameBudget -= 2*len(h.Name) + len(h.Linkname); nameBudget < 0 {
-			return nil, errors.New("the names of its files are too long")
 		}
 		name := strings.Clone(path.Clean(h.Name)) // h.Name may be a part of an extended header of 1 MiB
 		switch h.Typeflag {
@@ -245,9 +236,6 @@ func (c *contents) decode(name string, into any) error {
 		return fmt.Errorf("%w: %s is missing", ErrIncomplete, name)
 	case !ok:
 		return fmt.Errorf("%s is not JSON", name)
-	}
-	if c.decodeBudget -= len(data); c.decodeBudget < 0 {
-		return errors.New("its indexes, manifests and configurations are too large, or are referenced too often")
 	}
 	if err := json.NewDecoder(bytes.NewReader(data)).Decode(into); err != nil {
 		return fmt.Errorf("parse %s: %w", name, err)

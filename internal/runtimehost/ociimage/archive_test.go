@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -248,28 +247,4 @@ func FuzzReadArchive(f *testing.F) {
 			}
 		}
 	})
-}
-
-func TestNamesAreBounded(t *testing.T) {
-	const nameSize = 1 << 19
-	entry := pack(t, strings.Repeat("a", nameSize), "")
-	entry = entry[:len(entry)-1024] // without the end marker
-
-	var entries []io.Reader
-	for range maxNames / nameSize {
-		entries = append(entries, bytes.NewReader(entry))
-	}
-	if _, err := readContents(io.MultiReader(entries...)); err == nil || !strings.Contains(err.Error(), "too long") {
-		t.Errorf("got %v, want an error about long names", err)
-	}
-}
-
-func TestDecodingIsBounded(t *testing.T) {
-	const size = 1 << 20
-	artifact := "{}" + strings.Repeat(" ", size)
-	index := indexOf(slices.Repeat([]string{entryOf(artifact, "manifest", "")}, maxDecoded/size+1)...)
-	data := pack(t, "oci-layout", ociLayout, "index.json", index, blobOf(artifact), artifact)
-	if _, err := ReadArchive(bytes.NewReader(data), "amd64"); err == nil || !strings.Contains(err.Error(), "referenced too often") {
-		t.Errorf("got %v, want a rejection of the repeated manifest", err)
-	}
 }

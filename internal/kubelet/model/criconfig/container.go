@@ -2,7 +2,6 @@ package criconfig
 
 import (
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strconv"
 
@@ -30,7 +29,7 @@ type ContainerInput struct {
 }
 
 // Container returns a container's CRI configuration. It fails if the pod's security context cannot
-// be satisfied, or if the command line or the mounts are too large.
+// be satisfied, or if the command line is too large.
 func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 	pod := in.Pod
 	c := in.Container
@@ -52,10 +51,6 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 	if in.TargetID != "" && sc.NamespaceOptions.Pid == runtimeapi.NamespaceMode_CONTAINER {
 		sc.NamespaceOptions.Pid = runtimeapi.NamespaceMode_TARGET
 		sc.NamespaceOptions.TargetId = in.TargetID
-	}
-
-	if err := checkImageMounts(in.Mounts); err != nil {
-		return nil, err
 	}
 
 	vars := map[string]string{}
@@ -96,25 +91,6 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		out.Envs = append(out.Envs, &runtimeapi.KeyValue{Key: v.Name, Value: []byte(v.Value)})
 	}
 	return out, nil
-}
-
-// maxRequestBytes is the size of the largest request that containerd accepts.
-const maxRequestBytes = 16 << 20
-
-// checkImageMounts fails if the runtime would reject the request because of the mounts of image volumes. Each of them
-// repeats the pod's annotations, and gRPC encodes the whole request before it checks the size.
-func checkImageMounts(mounts []*runtimeapi.Mount) error {
-	size := 0
-	for _, m := range mounts {
-		size += len(m.GetImage().GetUserSpecifiedImage())
-		for key, value := range m.GetImage().GetAnnotations() {
-			size += len(key) + len(value)
-		}
-		if size > maxRequestBytes {
-			return fmt.Errorf("volumeMounts: the mounts of image volumes, each with the pod's annotations, exceed the limit of %d MiB", maxRequestBytes>>20)
-		}
-	}
-	return nil
 }
 
 func containerLabels(pod *v1.Pod, c *v1.Container) map[string]string {

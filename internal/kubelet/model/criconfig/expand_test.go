@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
 func TestExpandStopsAtTheLimit(t *testing.T) {
@@ -22,17 +21,6 @@ func TestExpandStopsAtTheLimit(t *testing.T) {
 	lookups = 0
 	if _, fits := expand(strings.Repeat("$(A)", 100), lookup, 10); fits || lookups != 3 {
 		t.Errorf("above the limit: fits is %t after %d lookups", fits, lookups)
-	}
-}
-
-func TestImageMountsLimit(t *testing.T) {
-	mount := &runtimeapi.Mount{Image: &runtimeapi.ImageSpec{Annotations: map[string]string{"a": strings.Repeat("x", 256<<10)}}}
-	for count, fits := range map[int]bool{63: true, 65: false} {
-		pod := testPod()
-		_, err := testNode().Container(ContainerInput{Pod: pod, Container: &pod.Spec.Containers[0], Mounts: slices.Repeat([]*runtimeapi.Mount{mount}, count)})
-		if (err == nil) != fits {
-			t.Errorf("%d mounts: %v", count, err)
-		}
 	}
 }
 

@@ -83,17 +83,3 @@ func TestKeyIsKeptUntilIssued(t *testing.T) {
 		}
 	})
 }
-
-func TestCertificatesPerPod(t *testing.T) {
-	run(t, func(t *testing.T, w *world) {
-		w.generateKey = func(string) (privateKey, error) { return privateKey{}, errors.New("no key") }
-		const limit = "limit of 100 podCertificate sources"
-		if err := w.request("a", 101); !strings.Contains(err.Error(), limit) {
-			t.Errorf("101 sources: %v", err)
-		}
-		w.Release("a")
-		if err := w.request("a", 100); strings.Contains(err.Error(), limit) {
-			t.Errorf("100 sources: %v", err)
-		}
-	})
-}

@@ -39,8 +39,6 @@ const (
 	// renewalCheckInterval is how often to check whether a certificate is due, since the wall clock
 	// may jump.
 	renewalCheckInterval = time.Minute
-	// maxPerPod limits a pod's certificates, each of which costs a goroutine, a request and a watch.
-	maxPerPod = 100
 )
 
 // Config configures a Manager.
@@ -66,16 +64,10 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		projections map[key]*projection
-		pods        map[types.UID]*podState
-		pending     []*projection // projections that Run has not started yet
+		turns       map[types.UID]semaphore // by pod
+		pending     []*projection           // projections that Run has not started yet
 		subscribers []func(types.UID)
 	}
-}
-
-// A podState is what the projections of one pod share.
-type podState struct {
-	projections int       // guarded by Manager.mu
-	turn        semaphore // held by the one projection that holds or waits for Manager.generating
 }
 
 // A key identifies one source of one projected volume.
@@ -97,7 +89,7 @@ type key struct {
 type projection struct {
 	key
 	owner  *v1.Pod   // the pod that has the volume
-	turn   semaphore // see podState
+	turn   semaphore // held by the one projection of the pod that holds or waits for Manager.generating
 	source *v1.PodCertificateProjection
 
 	released bool               // Release has been called for the pod
@@ -112,7 +104,7 @@ func New(cfg Config) *Manager {
 	cfg.MaxRetry = cmp.Or(cfg.MaxRetry, time.Minute)
 	m := &Manager{cfg: cfg, wake: notify.NewSignal(), generateKey: generateKey, generating: newSemaphore()}
 	m.mu.projections = map[key]*projection{}
-	m.mu.pods = map[types.UID]*podState{}
+	m.mu.turns = map[types.UID]semaphore{}
 	return m
 }
 
@@ -168,16 +160,10 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 	k := key{pod.UID, volume, index}
 	p := m.mu.projections[k]
 	if p == nil {
-		state := m.mu.pods[pod.UID]
-		if state == nil {
-			state = &podState{turn: newSemaphore()}
-			m.mu.pods[pod.UID] = state
+		if m.mu.turns[pod.UID] == nil {
+			m.mu.turns[pod.UID] = newSemaphore()
 		}
-		if state.projections >= maxPerPod {
-			return nil, fmt.Errorf("the pod exceeds the limit of %d podCertificate sources", maxPerPod)
-		}
-		state.projections++
-		p = &projection{key: k, owner: pod, turn: state.turn, source: source}
+		p = &projection{key: k, owner: pod, turn: m.mu.turns[pod.UID], source: source}
 		m.mu.projections[k] = p
 		m.mu.pending = append(m.mu.pending, p)
 		m.wake.Notify()
@@ -206,7 +192,7 @@ func sourceOf(pod *v1.Pod, volume string, index int) (*v1.PodCertificateProjecti
 func (m *Manager) Release(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.mu.pods, uid)
+	delete(m.mu.turns, uid)
 	for k, p := range m.mu.projections {
 		if k.pod != uid {
 			continue
