@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -17,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -234,12 +234,7 @@ func (a *application) noteLeftovers(d manifest.Document, fields []string) {
 	if len(fields) == 0 {
 		return
 	}
-	const maxNamed = 3
-	named := strings.Join(fields[:min(len(fields), maxNamed)], ", ")
-	if len(fields) > maxNamed {
-		named += " and more"
-	}
-	message := fmt.Sprintf("kubectl has set %s, which the files do not set back", named)
+	message := fmt.Sprintf("kubectl has set %s, which the files do not set back", brief.List(fields, ", "))
 	remedy := shellword.Remedyf("%q and %q create the workload again from its files; or add the change to them",
 		shellword.Command("holdfast stop", a.name), shellword.Command("holdfast start", a.name))
 	a.leftovers = append(a.leftovers, a.attribute(d.Warning(health.ManifestNotApplied, "spec", message, remedy)))

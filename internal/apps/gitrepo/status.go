@@ -144,7 +144,7 @@ func (r rejection) reason() string {
 	case r.removesAll:
 		return "it would remove all objects that the repository provides"
 	case len(r.problems) > 1:
-		return fmt.Sprintf(`%s (and %d more: see "holdfast sources")`, r.problems[0].Summary(), len(r.problems)-1)
+		return fmt.Sprintf(`%s ("holdfast sources" lists all %d problems)`, r.problems[0].Summary(), len(r.problems))
 	default:
 		return r.problems[0].Summary()
 	}

@@ -1,17 +1,16 @@
 package offsite
 
 import (
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -81,15 +80,11 @@ func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetr
 		return nil
 	}
 	slices.Sort(names)
-	const maxNames = 5
-	if len(names) > maxNames {
-		names = append(names[:maxNames], fmt.Sprintf("and %d more", len(names)-maxNames))
-	}
 	return []health.Problem{{
 		Code:     health.NoBackup,
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
-		Message:  "these claims have had no backup for a week: " + strings.Join(names, ", "),
+		Message:  "these claims have had no backup for a week: " + brief.List(names, ", "),
 		Hint: `set backups.repository in the node's configuration, or run "holdfast backup --volumes DIR" with a directory on another disk; ` +
 			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
 	}}

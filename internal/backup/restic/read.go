@@ -4,15 +4,17 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 )
 
 // The calls in this file take no lock, so they work on storage that is full or read-only.
@@ -151,10 +153,11 @@ type UnreadableError struct {
 }
 
 func (e *UnreadableError) Error() string {
-	if len(e.Paths) == 1 {
-		return fmt.Sprintf("the repository is damaged, and cannot provide %q", e.Paths[0])
+	quoted := make([]string, len(e.Paths))
+	for i, name := range e.Paths {
+		quoted[i] = strconv.Quote(name)
 	}
-	return fmt.Sprintf("the repository is damaged, and cannot provide %q and %d more", e.Paths[0], len(e.Paths)-1)
+	return "the repository is damaged, and cannot provide " + brief.List(quoted, ", ")
 }
 
 // restoreEnded is how restic ends a restore that has got through all files in spite of errors.

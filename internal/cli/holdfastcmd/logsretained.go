@@ -3,7 +3,6 @@ package holdfastcmd
 import (
 	"bytes"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,11 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
-
-// maxEarlierPods is how many other failed pods the logs command names.
-const maxEarlierPods = 5
 
 // ownNode returns this host's node, or nil if config selects another cluster.
 func ownNode(g *global, config *rest.Config) *instance.Instance {
@@ -54,7 +51,7 @@ func printRetained(cmd *cobra.Command, runs []journal.Exit, earlier []string, cf
 		}
 	}
 	if len(earlier) > 0 {
-		fmt.Fprintf(stderr, "Earlier failed pods, whose logs you can show by name: %s\n", strings.Join(earlier[:min(len(earlier), maxEarlierPods)], ", "))
+		fmt.Fprintf(stderr, "Earlier failed pods, whose logs you can show by name: %s\n", brief.List(earlier, ", "))
 	}
 	return nil
 }

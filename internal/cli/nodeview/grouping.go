@@ -9,18 +9,16 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
-
-// maxGroupFiles is how many files of an application are named without "-o wide".
-const maxGroupFiles = 3
 
 // printGroups writes a line for each application. The wide format adds its objects.
 func printGroups(w io.Writer, groups []control.Group, format cli.Format) {
 	for _, g := range groups {
-		files := strings.Join(g.Files, ", ")
-		if more := len(g.Files) - maxGroupFiles; more > 0 && format != cli.Wide {
-			files = fmt.Sprintf("%s and %d more", strings.Join(g.Files[:maxGroupFiles], ", "), more)
+		files := brief.List(g.Files, ", ")
+		if format == cli.Wide {
+			files = strings.Join(g.Files, ", ")
 		}
 		line := fmt.Sprintf("Application %s: %s in %s", g.Name, count(len(g.Objects), "object"), files)
 		if len(g.HeldBy) > 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
@@ -52,22 +53,19 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 // scrapeProblems describes each kind of problem once, with its remedy.
 func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 	type problem struct {
-		// Failure is the failure of the first node that has the problem, and node is that node's name.
-		*v1alpha1.Failure
-		node string
-		// more is the number of other nodes that have the problem.
-		more int
+		*v1alpha1.Failure // of the first node
+		nodes             []string
 	}
 	problems := map[string]*problem{}
 	note := func(node, about string, f *v1alpha1.Failure) {
 		if f == nil {
 			return
 		}
-		if title := string(f.Reason) + about; problems[title] == nil {
-			problems[title] = &problem{Failure: f, node: node}
-		} else {
-			problems[title].more++
+		title := string(f.Reason) + about
+		if problems[title] == nil {
+			problems[title] = &problem{Failure: f}
 		}
+		problems[title].nodes = append(problems[title].nodes, node)
 	}
 	for i := range nodes {
 		n := &nodes[i]
@@ -84,10 +82,7 @@ func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 	var text strings.Builder
 	for _, title := range slices.Sorted(maps.Keys(problems)) {
 		p := problems[title]
-		fmt.Fprintf(&text, "\n%s: %s", title, p.node)
-		if p.more > 0 {
-			fmt.Fprintf(&text, " and %d more", p.more)
-		}
+		fmt.Fprintf(&text, "\n%s: %s", title, brief.List(p.nodes, ", "))
 		fmt.Fprintf(&text, "\n  %s\n", cli.WithRemedy(p.Message, p.Remedy))
 	}
 	return text.String()

@@ -32,7 +32,7 @@ b      Failing   4s            1.2ms      0        -            ConnectionRefuse
 c      Waiting   4s            1.2ms      0        -            ConnectionRefused
 d      Pending   -             -          0        -            -
 
-ConnectionRefused: b and 1 more
+ConnectionRefused: b, c
   nobody listens
   Remedy: start the kubelet
 

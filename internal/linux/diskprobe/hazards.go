@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
@@ -63,7 +64,6 @@ func (hs *hazards) has(kind HazardKind) bool {
 // Check returns an error that matches ErrUnsafe and names the hazards, unless each of
 // them is allowable and its kind is in allow.
 func (f Findings) Check(allow []HazardKind) error {
-	const maxReasons = 5 // the text goes into events
 	var reasons []string
 	for _, h := range f.Hazards {
 		switch {
@@ -77,10 +77,7 @@ func (f Findings) Check(allow []HazardKind) error {
 	if len(reasons) == 0 {
 		return nil
 	}
-	if len(reasons) > maxReasons {
-		reasons = append(reasons[:maxReasons], fmt.Sprintf("and %d more", len(reasons)-maxReasons))
-	}
-	return fmt.Errorf("%w: %s", ErrUnsafe, strings.Join(reasons, "; "))
+	return fmt.Errorf("%w: %s", ErrUnsafe, brief.List(reasons, "; "))
 }
 
 // hazards returns the hazards of a volume that the kernel's tables show.

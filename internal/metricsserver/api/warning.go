@@ -4,20 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
-	"strings"
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-const (
-	// warningCode is the only code of a Warning header that kubectl prints.
-	warningCode = 299
-	// maxWarnedNodes is how many nodes a warning names.
-	maxWarnedNodes = 3
-)
+// warningCode is the only code of a Warning header that kubectl prints.
+const warningCode = 299
 
 // warnOfMissingStorage adds a Warning header to a list that lacks the storage usage of a node. A user who can
 // read pods may not be allowed to read nodes, so the warning has only the reason of a failure.
@@ -42,11 +38,7 @@ func (h *Handler) warnOfMissingStorage(w http.ResponseWriter, res *resource, q *
 		return
 	}
 
-	nodes := strings.Join(missing[:min(len(missing), maxWarnedNodes)], ", ")
-	if more := len(missing) - maxWarnedNodes; more > 0 {
-		nodes += fmt.Sprintf(" and %d more", more)
-	}
-	text := "the list is incomplete: it lacks the Summary of " + nodes + "; see `holdfast metrics status`"
+	text := "the list is incomplete: it lacks the Summary of " + brief.List(missing, ", ") + "; see `holdfast metrics status`"
 	if header, err := utilnet.NewWarningHeader(warningCode, "", text); err == nil { // It rejects only control characters.
 		w.Header().Add("Warning", header)
 	}

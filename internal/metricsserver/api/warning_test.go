@@ -33,7 +33,7 @@ func TestIncompleteListHasAWarning(t *testing.T) {
 
 	const (
 		hung = "node hung (Timeout)"
-		all  = "node down (Unreachable), " + hung + ", node slow-1 (no response yet) and 1 more"
+		all  = "node down (Unreachable), " + hung + ", node slow-1 (no response yet), node slow-2 (no response yet)"
 	)
 	for path, want := range map[string]string{
 		"/volumemetrics": all,

@@ -18,6 +18,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
@@ -115,17 +116,19 @@ func (l *Lists) reconcile(ctx context.Context) (complete bool) {
 			continue
 		}
 		var failed []health.Problem
+		var refs []string
 		for _, entry := range entries {
 			listed[entry.ref] = true
 			if err := l.provide(ctx, entry.ref); err != nil {
 				failed = append(failed, listProblem(path, entry.line, err, "correct the image or make it available; retrying"))
+				refs = append(refs, entry.ref)
 			}
 			if ctx.Err() != nil {
 				return false
 			}
 		}
 		if len(failed) > 1 { // the failures usually have one cause, so only the first is reported
-			failed[0].Message += fmt.Sprintf(" (and %d more of this file)", len(failed)-1)
+			failed[0].Message += " (also " + brief.List(refs[1:], ", ") + ")"
 		}
 		if len(failed) > 0 {
 			complete = false

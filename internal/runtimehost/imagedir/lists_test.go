@@ -99,7 +99,7 @@ func TestLists(t *testing.T) {
 		load("r.example/a:1")
 		w.put("apps.txt", []byte("r.example/a:1\nr.example/b:1\nr.example/c:1\n"))
 		stop := start()
-		expect("offline", "a:1", "cannot pull r.example/b:1: no route (and 1 more")
+		expect("offline", "a:1", "cannot pull r.example/b:1: no route (also r.example/c:1)")
 		w.runtime.do(func() { offline = false })
 		expect("online", "a:1 b:1 c:1", "")
 

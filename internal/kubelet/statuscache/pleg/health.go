@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 )
 
 // A pendingCall is a runtime call that has not succeeded yet.
@@ -120,16 +121,14 @@ func (h *health) callsLocked() []pendingCall {
 
 // hangingLocked formats the oldest pending calls as a suffix for an error.
 func (h *health) hangingLocked() string {
-	const maxCalls = 3
-	calls := h.callsLocked()
-	var text strings.Builder
-	for _, c := range calls[:min(len(calls), maxCalls)] {
-		text.WriteString("; " + c.String())
+	var calls []string
+	for _, c := range h.callsLocked() {
+		calls = append(calls, c.String())
 	}
-	if len(calls) > maxCalls {
-		fmt.Fprintf(&text, "; and %d more", len(calls)-maxCalls)
+	if len(calls) == 0 {
+		return ""
 	}
-	return text.String()
+	return "; " + brief.List(calls, "; ")
 }
 
 func (h *health) began(c call, now time.Time) {

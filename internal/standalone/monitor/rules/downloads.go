@@ -2,10 +2,10 @@ package rules
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -65,15 +65,14 @@ func (e *evaluation) waitingFor(d control.Download) (waiting []health.Problem) {
 // withLoadedVersions returns an image's name, followed by some loaded images of the same repository, because the
 // manifest may have the wrong tag.
 func (e *evaluation) withLoadedVersions(image string) string {
-	const maxNames = 3
 	var loaded []string
 	for _, name := range e.LoadedImages {
-		if len(loaded) < maxNames && imagepin.SameRepository(name, image) {
+		if imagepin.SameRepository(name, image) {
 			loaded = append(loaded, name)
 		}
 	}
 	if len(loaded) == 0 {
 		return image
 	}
-	return image + " (the node has loaded " + strings.Join(loaded, ", ") + ")"
+	return image + " (the node has loaded " + brief.List(loaded, ", ") + ")"
 }
