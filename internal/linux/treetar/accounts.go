@@ -6,9 +6,6 @@ import (
 	"strconv"
 )
 
-// maxAccounts bounds the memory that the names in a stream can take.
-const maxAccounts = 4096
-
 type account struct {
 	tag  aclTag // tagUser or tagGroup
 	name string
@@ -21,15 +18,8 @@ type accounts map[account]uint32
 // learn records the owner and the group of an entry. They show which IDs those names had where the
 // archive was made, and files retain those IDs.
 func (a accounts) learn(h *tar.Header) {
-	a.remember(account{tagUser, h.Uname}, uint32(h.Uid))
-	a.remember(account{tagGroup, h.Gname}, uint32(h.Gid))
-}
-
-func (a accounts) remember(key account, id uint32) {
-	const maxNameLength = 256
-	if len(a) < maxAccounts && len(key.name) <= maxNameLength {
-		a[key] = id
-	}
+	a[account{tagUser, h.Uname}] = uint32(h.Uid)
+	a[account{tagGroup, h.Gname}] = uint32(h.Gid)
 }
 
 // lookup is an idLookup. Like tar, it resorts to the users and groups of this host.
@@ -38,7 +28,7 @@ func (a accounts) lookup(tag aclTag, name string) (uint32, bool) {
 	id, known := a[key]
 	if !known {
 		id = key.idOnHost()
-		a.remember(key, id)
+		a[key] = id
 	}
 	return id, id != noID
 }

@@ -22,7 +22,6 @@ import (
 // Upstream's limits.
 const (
 	defaultHealthTimeout = 30 * time.Second
-	maxHealthDevices     = 16384 // per plugin
 	healthRetry          = 5 * time.Second
 )
 
@@ -94,10 +93,7 @@ func (m *Manager) setHealth(p *plugin, reports []*healthv1.DeviceHealth, now tim
 
 	for _, report := range reports {
 		id := deviceID{report.GetDevice().GetPoolName(), report.GetDevice().GetDeviceName()}
-		old, known := p.health[id]
-		if !known && len(p.health) >= maxHealthDevices {
-			continue
-		}
+		old := p.health[id]
 		h := healthOf(report, now)
 		p.health[id] = h
 		if h.status != old.status || h.message != old.message {
