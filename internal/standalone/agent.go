@@ -266,7 +266,10 @@ func (a *agent) stopPods(ctx context.Context, step func(string)) error {
 
 	stop := func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
 	if a.env.externalRuntime() {
-		return stop(ctx)
+		if err := stop(ctx); err != nil {
+			return err
+		}
+		return teardown.UnmountVolumes(ctx, a.env.in, a.env.cfg)
 	}
 	return teardown.StopRuntime(ctx, a.env.in, a.env.log, step, stop)
 }

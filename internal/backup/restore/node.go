@@ -31,6 +31,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -232,7 +233,12 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Nothing outside the stage has been changed so far. The steps below replace data.
+	// The "holdfast down" of an earlier release has left subPaths mounted, which would show the replaced data.
+	if err := volumeplugin.UnmountAll(ctx, r.in.KubeletDir()); err != nil {
+		return err
+	}
+
+	// No file outside the stage has been changed so far. The steps below replace data.
 	if err := applyVolumes(ctx, r.stage.Root, plan, source); err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	errRuntime := host.Stop(ctx)
 	var errVolumes error
 	if errPods == nil && errRuntime == nil { // Otherwise a pod may still use its volumes.
-		errVolumes = unmountVolumes(in, last)
+		errVolumes = UnmountVolumes(ctx, in, last)
 	}
 	errServices := stopServices(ctx, in)
 	return errors.Join(errPods, errRuntime, errVolumes, errServices)
@@ -147,7 +147,7 @@ func DownLocked(ctx context.Context, in *instance.Instance, step func(string)) e
 		if err := kubelet.StopAll(ctx, external, in.KubeletDir(), step); err != nil { // The external runtime itself is left running.
 			return err
 		}
-		return unmountVolumes(in, last)
+		return UnmountVolumes(ctx, in, last)
 	}
 
 	log := slog.New(slog.DiscardHandler)

@@ -9,12 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
-	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // setUpLocal bind mounts a local PersistentVolume's directory, or the filesystem on its device,
@@ -142,27 +139,4 @@ func (h *Host) usedByPods(dir string) (bool, error) {
 		}
 	}
 	return false, nil
-}
-
-// UnmountLocal unmounts the local PersistentVolumes below a kubelet's root directory, and the
-// subPaths that may lead into them, as a reboot would. Its kubelet and containers must have stopped.
-func UnmountLocal(dir string) error {
-	layout := podvolumes.Layout(dir)
-	pods, err := os.ReadDir(layout.Pods())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	errs := []error{err}
-	for _, pod := range pods {
-		uid := types.UID(pod.Name())
-		local := layout.Volume(uid, podvolumes.ID{Kind: podvolumes.Local})
-		if !exists(local) {
-			continue
-		}
-		// These are separate mounts, so a failure to unmount one is no reason to leave the others.
-		errs = append(errs, mounttree.Unmount(layout.SubPaths(uid)))
-		errs = append(errs, mounttree.Unmount(local))
-	}
-	errs = append(errs, mounttree.Unmount(layout.Disk("")))
-	return errors.Join(errs...)
 }

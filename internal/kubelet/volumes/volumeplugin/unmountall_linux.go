@@ -1,0 +1,102 @@
+package volumeplugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+)
+
+// flushTimeout is how long UnmountAll waits for a filesystem to write its data. A server or a driver may be gone.
+const flushTimeout = 30 * time.Second
+
+// UnmountAll unmounts every volume and subPath below a kubelet's root directory, as a reboot would, whichever
+// release or driver has mounted it. It removes no file. The kubelet and its containers must have stopped.
+func UnmountAll(ctx context.Context, dir string) error {
+	dir, err := filepath.EvalSymlinks(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	// The pods' mounts come first, because they are bind mounts of the disks that all pods share. The other
+	// directories may have mounts of the owner.
+	var errs []error
+	for _, top := range []string{podvolumes.Layout(dir).Pods(), dir + "/plugins/kubernetes.io", dir + "/plugins/" + string(podvolumes.Local)} {
+		errs = append(errs, unmountBelow(ctx, top))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("unmount the volumes of the pods: %w", err)
+	}
+	return nil
+}
+
+// unmountBelow unmounts everything below dir. It repeats, because an unmount can uncover another mount.
+func unmountBelow(ctx context.Context, dir string) error {
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+
+	var before []string
+	var errs []error
+	for {
+		points, err := mountPoints()
+		if err != nil {
+			return err
+		}
+		points = slices.DeleteFunc(points, func(point string) bool { return !strings.HasPrefix(point, dir+"/") })
+		if len(points) == 0 {
+			return nil
+		}
+		if slices.Equal(points, before) {
+			return errors.Join(append(errs, fmt.Errorf("%s is still mounted", points[0]))...)
+		}
+		before = points
+
+		// The unmounts are concurrent, so that the dead servers of many volumes cost one timeout.
+		tops := topsBelow(points, dir)
+		errs = make([]error, len(tops))
+		var work sync.WaitGroup
+		for i, top := range tops {
+			work.Go(func() { errs[i] = release(ctx, top) })
+		}
+		work.Wait()
+	}
+}
+
+// release removes the uppermost mount on a path, and the mounts inside it. A mount that is busy or hangs is
+// detached, so that nothing reaches its files through the path any more.
+func release(ctx context.Context, point string) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	_, err := fscall.Await(ctx, func() (int, error) {
+		// A disk that the host has mounted inside a subPath shows here too. A plain unmount of that copy would
+		// unmount the host's disk.
+		if _, err := detachBelow(ctx, point); err != nil {
+			return 0, err
+		}
+		return 0, unix.Unmount(point, unix.UMOUNT_NOFOLLOW)
+	})
+	if err == nil {
+		return nil
+	}
+
+	// A lazy unmount includes the mounts inside, so it must not propagate either.
+	points, errTable := mountPoints()
+	if errTable != nil || len(topsBelow(points, point)) > 0 {
+		return errors.Join(fmt.Errorf("unmount %s: %w", point, err), errTable)
+	}
+	return detach(point)
+}
