@@ -30,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
@@ -137,6 +138,8 @@ type Config struct {
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error
+	// MissingDevices says what happens to a container whose hostPath is a missing device. Default: as upstream.
+	MissingDevices volumeplugin.DevicePolicy
 	// ConfineHostPath, if not nil, prevents pods from writing to the host; see podvolumes.Host.
 	ConfineHostPath func(path string, ownData bool) (_ string, readOnly bool)
 	// AllowAPIReferences lets static pods refer to API objects.

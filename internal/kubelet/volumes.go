@@ -36,6 +36,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		PrepareHostPath: e.PrepareHostPath,
 		CheckLocal:      e.CheckLocalVolume,
 		CheckHostPath:   e.CheckHostPath,
+		Devices:         e.MissingDevices,
 		Events:          e.events,
 		Log:             e.logger("volumeplugin"),
 	})
@@ -101,12 +102,13 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 				EnforceReadOnlyMany: !e.WritableReadOnlyMany,
 			}
 		},
-		StoresLabels: volumeplugin.StoresLabels,
-		Reported:     e.nodeInfo.VolumeInUse,
-		InUseChanged: e.nodeState.Trigger,
-		Period:       min(e.SyncFrequency, time.Minute), // a longer period could let tokens expire
-		Metrics:      e.Metrics,
-		Log:          e.logger("volumemanager"),
+		CheckHostPath: inTree.CheckHostPath,
+		StoresLabels:  volumeplugin.StoresLabels,
+		Reported:      e.nodeInfo.VolumeInUse,
+		InUseChanged:  e.nodeState.Trigger,
+		Period:        min(e.SyncFrequency, time.Minute), // a longer period could let tokens expire
+		Metrics:       e.Metrics,
+		Log:           e.logger("volumemanager"),
 	})
 	driversChanged.subscribe(manager.RetryCSI)
 	objects.store.Subscribe(manager.Trigger)

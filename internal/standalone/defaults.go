@@ -4,6 +4,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -31,6 +32,15 @@ func (e *environment) pinsImages() bool {
 // upgraded node, that would replace the pods whose manifests have them.
 func (e *environment) storesExtendedPodFields() bool {
 	return ptr.Deref(e.cfg.ExtendedPodFields, e.in.Defaults >= instance.DefaultsOf080)
+}
+
+// devicePolicy says what happens to a container whose device is missing. An upgraded node may run pods that mount a
+// device which the host has never had, such as /dev/dri.
+func (e *environment) devicePolicy() volumeplugin.DevicePolicy {
+	if ptr.Deref(e.cfg.WaitForDevices, e.in.Defaults >= instance.DefaultsOf0110) {
+		return volumeplugin.AwaitDevices
+	}
+	return volumeplugin.AwaitSeenDevices
 }
 
 // memoryModel returns the definition of the eviction signal memory.available. Upstream's does not suit a single node:

@@ -87,6 +87,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		StatusStartDelay:   2 * time.Second, // The API server shares the CPU with the pods that start.
 		CheckLocalVolume:   storage.checkMount,
 		CheckHostPath:      storage.checkHostPath,
+		MissingDevices:     env.devicePolicy(),
 		AdmitPorts:         admitPorts,
 		APIFailed:          api.store.isDamaged,
 		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),

@@ -49,13 +49,14 @@ type Instance struct {
 // The generations of defaults, each named after the release that introduced it: DefaultsOf030 is that of 0.3.0.
 // Instances of 0.1.0 and 0.2.0 have 0. docs/reference/configuration.md lists the defaults of each.
 const (
-	DefaultsOf030 = 1
-	DefaultsOf040 = 2
-	DefaultsOf050 = 3
-	DefaultsOf060 = 4
-	DefaultsOf070 = 5
-	DefaultsOf080 = 6
-	DefaultsOf090 = 7 // new instances get this one
+	DefaultsOf030  = 1
+	DefaultsOf040  = 2
+	DefaultsOf050  = 3
+	DefaultsOf060  = 4
+	DefaultsOf070  = 5
+	DefaultsOf080  = 6
+	DefaultsOf090  = 7
+	DefaultsOf0110 = 8 // new instances get this one
 )
 
 // record is the content of instance.json.
@@ -111,7 +112,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: DefaultsOf090}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: DefaultsOf0110}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}

@@ -166,6 +166,10 @@ type Config struct {
 	// upstream. The default is true for a node that 0.9.0 or later has created.
 	StrictSubPathExpr *bool `json:"strictSubPathExpr,omitempty"`
 
+	// WaitForDevices is whether a container waits while its hostPath is a missing device, even if the node has not
+	// seen that device. The default is true for a node that 0.11.0 or later has created.
+	WaitForDevices *bool `json:"waitForDevices,omitempty"`
+
 	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
 	// The default is true for a node that 0.6.0 or later has created.
 	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`

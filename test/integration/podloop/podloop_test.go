@@ -57,6 +57,10 @@ func (noVolumes) Groups(types.UID) []int64                       { return nil }
 func (noVolumes) Relabel(types.UID, string) (bool, error)        { return false, nil }
 func (noVolumes) ReadOnly(types.UID, string) bool                { return false }
 func (noVolumes) Unmount(context.Context, types.UID) error       { return nil }
+func (noVolumes) CheckHostPath(context.Context, types.UID, string, string) (string, error) {
+	return "", nil
+}
+
 func (noVolumes) SubPath(context.Context, podvolumes.SubPath) (string, error) {
 	return "", errors.New("no volumes")
 }

@@ -43,6 +43,16 @@ func MayRunAsRoot(why string) string { return nonRoot + why }
 // IsMayRunAsRoot reports whether a message has one from [MayRunAsRoot].
 func IsMayRunAsRoot(message string) bool { return strings.Contains(message, nonRoot) }
 
+const awaitsHostPath = "waiting for the hostPath of volume "
+
+// AwaitsHostPath returns the cause of a [CreateContainerConfigError] about a disk or a device that has gone.
+func AwaitsHostPath(volume string, err error) error {
+	return fmt.Errorf("%s%q: %w", awaitsHostPath, volume, err)
+}
+
+// IsAwaitingHostPath reports whether a message is from [AwaitsHostPath].
+func IsAwaitingHostPath(message string) bool { return strings.HasPrefix(message, awaitsHostPath) }
+
 // NotFound ends the message of a [FailedMount] event about a missing object or key.
 const NotFound = "not found"
 

@@ -96,12 +96,16 @@ func Problems(ctx context.Context, n Node, pods []*v1.Pod) []health.Problem {
 		if !startsAgain(pod) {
 			continue
 		}
+		outlook := ": the pod would not start again"
+		if slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil }) {
+			outlook = ": the pod runs, but would not start again"
+		}
 		for _, o := range obstacles[pod.UID] {
 			problems = append(problems, health.Problem{
 				Code:     health.WouldNotRestart,
 				Severity: health.Warning,
 				Object:   health.Pod(pod.Namespace, pod.Name),
-				Message:  o.Cause + ": the pod runs, but would not start again",
+				Message:  o.Cause + outlook,
 				Hint:     o.Remedy,
 			})
 		}

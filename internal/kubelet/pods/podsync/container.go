@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
@@ -173,8 +174,8 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 			return nil, err
 		}
 		r.s.events.warnings(r.pod, warnings)
-		if sub != "" && image == nil {
-			path, err = r.subPath(ctx, c, i, sub)
+		if image == nil {
+			path, err = r.mountSource(ctx, c, i, path, sub)
 			if err != nil {
 				return nil, err
 			}
@@ -241,6 +242,22 @@ func (r *run) recursiveReadOnly(ctx context.Context, m *v1.VolumeMount) (bool, e
 		return false, err
 	}
 	return criconfig.RecursiveReadOnly(m, r.node.SupportsRecursiveReadOnly(handler))
+}
+
+// mountSource returns the path of the host for one volume mount of a container, given the path of its volume.
+func (r *run) mountSource(ctx context.Context, c *v1.Container, index int, volumePath, sub string) (string, error) {
+	name := c.VolumeMounts[index].Name
+	standIn, err := r.s.cfg.Volumes.CheckHostPath(ctx, r.pod.UID, name, sub)
+	switch {
+	case err != nil:
+		return "", reason.AwaitsHostPath(name, err)
+	case standIn != "":
+		return standIn, nil
+	case sub != "":
+		return r.subPath(ctx, c, index, sub)
+	default:
+		return volumePath, nil
+	}
 }
 
 // subPath prepares a subPath mount. Details of a failure are only logged, because they could

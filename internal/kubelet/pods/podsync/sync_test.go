@@ -95,6 +95,21 @@ func TestSubPath(t *testing.T) {
 	}
 }
 
+func TestOnlyTheUserOfAMissingHostPathWaits(t *testing.T) {
+	w := newWorld(t, nil)
+	w.paths["v"] = "/dev/stick"
+	w.pod.Spec.Containers = append(w.pod.Spec.Containers, v1.Container{Name: "side", Image: w.main().Image})
+	w.main().VolumeMounts = []v1.VolumeMount{{Name: "v", MountPath: "/stick"}}
+	w.hostPathErrs = map[string]error{"v": errors.New("it is unplugged")}
+	w.mustSync()
+	w.wantRunning("side")
+	w.wantWait("main", "CreateContainerConfigError", `waiting for the hostPath of volume "v": it is unplugged`)
+
+	w.hostPathErrs = nil
+	w.mustSync()
+	w.wantRunning("main side")
+}
+
 func TestVolumeDevices(t *testing.T) {
 	w := newWorld(t, nil)
 	w.main().VolumeDevices = []v1.VolumeDevice{{Name: "raw", DevicePath: "/dev/xvda"}, {Name: "kept", DevicePath: "/dev/xvdb"}}

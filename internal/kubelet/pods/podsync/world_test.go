@@ -62,6 +62,7 @@ type world struct {
 	relabel            string               // the name of a volume to relabel
 	groups             []int64
 	partErr            error
+	hostPathErrs       map[string]error // by volume
 	secrets            map[string]*v1.Secret
 	maps               map[string]*v1.ConfigMap
 	classes            map[string]string // runtime classes and their handlers
@@ -137,6 +138,12 @@ func (v *worldVolumes) WaitForMount(ctx context.Context, _ *v1.Pod) error {
 }
 
 func (v *worldVolumes) Paths(types.UID) map[string]string { return v.paths }
+
+func (v *worldVolumes) CheckHostPath(_ context.Context, _ types.UID, volume, _ string) (string, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return "", v.hostPathErrs[volume]
+}
 
 func (v *worldVolumes) ReadOnly(_ types.UID, volume string) bool { return v.readOnly == volume }
 

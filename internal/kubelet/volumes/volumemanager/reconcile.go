@@ -279,6 +279,9 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath
 			}
+			if s.id.Kind == podvolumes.HostPath {
+				now.hostPath = s.volume
+			}
 			return now
 		})
 		m.recordName(st, s.name, s.id)

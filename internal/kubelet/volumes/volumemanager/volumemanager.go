@@ -27,6 +27,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -86,6 +87,8 @@ type Config struct {
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
+	// CheckHostPath serves the Manager's method of that name, and may hang. If it is nil, nothing is checked.
+	CheckHostPath func(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error)
 	// StoresLabels reports whether the filesystem at path stores SELinux labels. Nil means none does.
 	StoresLabels func(path string) (bool, error)
 
@@ -137,6 +140,7 @@ type Manager struct {
 	metrics       metrics
 	wake          notify.Signal // a pod is due
 	reconstructed chan struct{} // closed by Run once the actual state is loaded
+	hostPathCalls fscall.Tracker
 
 	mu struct {
 		sync.Mutex

@@ -1,16 +1,70 @@
 package volumeplugin
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
+
+// A DevicePolicy says what happens to a container whose hostPath has no type, and names a device that is missing.
+type DevicePolicy int
+
+const (
+	// IgnoreDevices leaves the path to the runtime, which creates a directory there, as under upstream's kubelet. That
+	// directory then keeps the device from returning.
+	IgnoreDevices DevicePolicy = iota
+	// AwaitSeenDevices makes the container wait if the device has been there since the kubelet started. Otherwise
+	// the host may never have had it, and the container gets an empty directory of its pod.
+	AwaitSeenDevices
+	// AwaitDevices makes the container wait.
+	AwaitDevices
+)
+
+// CheckHostPath repeats the checks of a hostPath volume, or of a subPath of it, for a container that is about to
+// start. A disk or a device may have gone since SetUp, and the runtime creates a path that is missing. If standIn is
+// not empty, the container must mount that in place of a missing device. The call may be concurrent with all others.
+func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error) {
+	// Only a standalone node has records of its disks.
+	if h.checkHostPath != nil {
+		if err := h.checkCurrent(ctx, v); err != nil {
+			return "", err
+		}
+	}
+	if err := setUpHostPath(v); err != nil {
+		return "", err
+	}
+
+	path := filepath.Join(v.HostPath, subPath)
+	if !h.isMissingDevice(path) {
+		return "", nil
+	}
+	if _, wasSeen := h.seenDevices.Load(path); wasSeen || h.devices == AwaitDevices {
+		return "", fmt.Errorf("the device %s does not exist", path)
+	}
+	standIn = filepath.Join(h.layout.Pod(v.PodUID), "missing-devices", v.Name)
+	return standIn, os.MkdirAll(standIn, 0o755)
+}
+
+// isMissingDevice reports whether the policy applies to a path now. It remembers a device that is present.
+func (h *Host) isMissingDevice(path string) bool {
+	if h.devices == IgnoreDevices || pathclass.Of(path) != pathclass.Device {
+		return false
+	}
+	_, err := os.Stat(path)
+	if err == nil {
+		h.seenDevices.Store(path, true)
+	}
+	return errors.Is(err, fs.ErrNotExist)
+}
 
 // setUpHostPath checks the type of a hostPath, creating the path for the OrCreate types. It follows
 // symlinks, since the path belongs to the host.

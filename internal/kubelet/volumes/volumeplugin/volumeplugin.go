@@ -55,6 +55,8 @@ type Config struct {
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error
+	// Devices is the policy for missing devices. Default: IgnoreDevices.
+	Devices DevicePolicy
 	// ScheduleWalk, if not nil, decides when Measure walks a directory.
 	ScheduleWalk WalkScheduler
 }
@@ -81,6 +83,8 @@ type Host struct {
 	locks       locks
 	quotaChecks quotaChecks
 	deviceNodes sync.Map // the symlink of a raw block volume to the fs.FileInfo of its device; see hasSameDevice
+	devices     DevicePolicy
+	seenDevices sync.Map // has the paths of the hostPath devices that have existed; see isMissingDevice
 	disks       *diskprobe.Inventory
 	schedule    WalkScheduler // may be nil
 
@@ -100,7 +104,7 @@ func New(cfg Config) *Host {
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
 		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath,
-		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk,
+		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk, devices: cfg.Devices,
 	}
 }
 
@@ -132,6 +136,7 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 			h.prepareHostPath(v.HostPath)
 		}
 		dir = v.HostPath
+		h.isMissingDevice(v.HostPath) // A missing device stops only the containers that mount it, in CheckHostPath.
 		err = setUpHostPath(v)
 	case podvolumes.ConfigMap, podvolumes.Secret, podvolumes.Projected, podvolumes.DownwardAPI:
 		err = h.setUpContent(dir, v)

@@ -1,0 +1,78 @@
+package volumeplugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func hostPath(path string, kind v1.HostPathType) *podvolumes.Volume {
+	return &podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.HostPath, Dir: "v"}, Name: "v", PodUID: uid, HostPath: path, HostPathType: kind}
+}
+
+func TestCheckHostPathRepeatsTheChecks(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	inCluster := New(Config{Dir: t.TempDir()})
+	for kind, want := range map[v1.HostPathType]error{v1.HostPathUnset: nil, v1.HostPathDirectory: fs.ErrNotExist} {
+		if _, err := inCluster.CheckHostPath(t.Context(), hostPath(dir, kind), ""); !errors.Is(err, want) {
+			t.Errorf("type %q: got %v, want %v", kind, err, want)
+		}
+	}
+
+	errNoDisk := errors.New("no disk")
+	standalone := New(Config{Dir: t.TempDir(), CheckHostPath: func(context.Context, string, bool) error { return errNoDisk }})
+	if _, err := standalone.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathDirectoryOrCreate), ""); !errors.Is(err, errNoDisk) || exists(dir) {
+		t.Errorf("without the disk: got %v, and the directory exists: %t", err, exists(dir))
+	}
+}
+
+func TestMissingDevices(t *testing.T) {
+	for name, test := range map[string]struct {
+		policy        DevicePolicy
+		path, subPath string
+		want          string
+	}{
+		"a cluster":        {IgnoreDevices, "/dev/absent", "", "starts"},
+		"a new node":       {AwaitDevices, "/dev/absent", "", "waits"},
+		"a subPath":        {AwaitDevices, "/dev", "absent", "waits"},
+		"a present device": {AwaitDevices, "/dev/null", "", "starts"},
+		"shared memory":    {AwaitDevices, "/dev/shm/absent", "", "starts"},
+		"an upgraded node": {AwaitSeenDevices, "/dev/absent", "", "starts on a stand-in"},
+	} {
+		h, v := New(Config{Dir: t.TempDir(), Devices: test.policy}), hostPath(test.path, v1.HostPathUnset)
+		_, err := h.SetUp(t.Context(), v)
+		testkit.Must(t, err)
+
+		got := "starts"
+		if standIn, err := h.CheckHostPath(t.Context(), v, test.subPath); err != nil {
+			got = "waits"
+		} else if exists(standIn) {
+			got = "starts on a stand-in"
+		}
+		if got != test.want {
+			t.Errorf("%s: the container %s, want that it %s", name, got, test.want)
+		}
+	}
+}
+
+func TestUpgradedNodeAwaitsADeviceThatItHasSeen(t *testing.T) {
+	device, err := os.Open(os.DevNull)
+	testkit.Must(t, err)
+	// This entry of /dev needs no privileges, and disappears with its descriptor.
+	v := hostPath(fmt.Sprintf("/dev/fd/%d", device.Fd()), v1.HostPathUnset)
+	h := New(Config{Dir: t.TempDir(), Devices: AwaitSeenDevices})
+	_, err = h.SetUp(t.Context(), v)
+	testkit.Must(t, errors.Join(err, device.Close()))
+	if standIn, err := h.CheckHostPath(t.Context(), v, ""); err == nil {
+		t.Errorf("the container starts on %q", standIn)
+	}
+}
