@@ -66,7 +66,9 @@ func With(in *instance.Instance, use func(Access) error) (err error) {
 // WithClaims runs use with access to the data of the node's claims. backups are the backup files that the
 // command reads or writes, and the other backups beside them.
 func (a Access) WithClaims(ctx context.Context, progress claimdata.Progress, backups []string, use func(*claimdata.Session) error) error {
-	cfg := claimdata.SessionConfig{Progress: progress, Backups: backups, Writable: a.writable(ctx)}
+	cfg := a.sessionConfig(ctx)
+	cfg.Progress = progress
+	cfg.Backups = backups
 	switch {
 	case !a.Running:
 		if err := freeze.CheckNoPods(ctx, a.Node); err != nil {

@@ -69,16 +69,17 @@ func RecordedWritable(root string) []string {
 	return record.Writable
 }
 
-// writable returns the paths that the node's applications can write, even if they are stopped.
-func (a Access) writable(ctx context.Context) (paths []string) {
+// sessionConfig returns what a session must know of the node's applications, even if they are stopped.
+func (a Access) sessionConfig(ctx context.Context) claimdata.SessionConfig {
 	apps, err := ListApplications(ctx, a.Node)
+	cfg := claimdata.SessionConfig{LinkHistory: LinkHistory(a.Node, apps)}
 	if err != nil || !areComplete(apps) {
-		paths = RecordedWritable(a.Node.Root)
+		cfg.Writable = RecordedWritable(a.Node.Root)
 	}
 	for _, app := range apps {
-		paths = append(paths, app.HostPaths...)
+		cfg.Writable = append(cfg.Writable, app.HostPaths...)
 	}
-	return paths
+	return cfg
 }
 
 // HostUsage adds what the owner has supplied to what the store says about the host. The owner's manifests count

@@ -7,16 +7,20 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -65,10 +69,38 @@ func errOpen(settings nodeconfig.Backups, err error) error {
 // ListRepository returns the backups in a repository that match a query.
 func ListRepository(ctx context.Context, settings nodeconfig.Backups, q catalog.Query, warn func(string)) (entries []catalog.Entry, err error) {
 	err = withRemote(ctx, settings, warn, func(r *remote) error {
+		if q.AnyClaim {
+			all, err := r.catalog.List(catalog.Query{Node: q.Node})
+			if err != nil {
+				return err
+			}
+			q.Claims = slices.Concat(q.Claims, formerPaths(ctx, all, q.Claims))
+		}
 		entries, err = r.catalog.List(q)
 		return err
 	})
 	return entries, err
+}
+
+// linkTimeout bounds the resolution of a path, whose server may hang.
+const linkTimeout = 2 * time.Second
+
+// formerPaths returns the other host directories in backups that lead to one of some volumes, as a symlink does
+// whose target has taken its place in a manifest.
+func formerPaths(ctx context.Context, backups []catalog.Entry, volumes []string) []string {
+	others := sets.New[string]()
+	for _, e := range backups {
+		others.Insert(e.Volumes...)
+	}
+
+	var calls fscall.Tracker
+	return slices.DeleteFunc(sets.List(others.Delete(volumes...)), func(name string) bool {
+		if !filepath.IsAbs(name) {
+			return true
+		}
+		target, err := fscall.Do(ctx, &calls, name, linkTimeout, func() (string, error) { return filepath.EvalSymlinks(name) })
+		return err != nil || !slices.Contains(volumes, target)
+	})
 }
 
 // WithRepository runs use with the backup in a repository that a query selects. If use succeeds although

@@ -193,6 +193,8 @@ func (r *restoration) run(ctx context.Context) (err error) {
 
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
 	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
+	cfg.RestoredLinks = r.stage.Path(instance.OwnerLinks)
+	cfg.LinkHistory = nodeaccess.LinkHistory(r.in, nil)
 	if r.running {
 		cfg.Agent = freeze.Client{Instance: r.in}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // A template describes the pods of a workload, or a single pod.
@@ -25,16 +26,22 @@ func (s *summary) addTemplate(value []byte) {
 	if err != nil || !hasMeta {
 		return // an object that the API cannot read runs no pod
 	}
+	pods := templateOf(object)
+	if pods == nil {
+		return
+	}
+	if writable := hostvolume.Writable(pods.Spec); len(writable) > 0 {
+		if s.WritableSince == nil {
+			s.WritableSince = claimdata.FirstTimes{}
+		}
+		s.WritableSince.Add(meta.GetCreationTimestamp().Time, writable...)
+	}
 	if pod, ok := object.(*corev1.Pod); ok && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) {
 		// The pod needs no backup, but the links that it has created remain.
 		s.Host.Writable = append(s.Host.Writable, hostvolume.Writable(pod.Spec)...)
 		return
 	}
 
-	pods := templateOf(object)
-	if pods == nil {
-		return
-	}
 	if len(hostvolume.List(pods.Annotations, pods.Spec)) > 0 || len(workload.PersistentClaims(&pods.Spec)) > 1 {
 		s.templates = append(s.templates, template{health.Object{Kind: kind.Kind, Namespace: meta.GetNamespace(), Name: meta.GetName()}, pods})
 	}

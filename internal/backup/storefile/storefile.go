@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // lockTimeout bounds the wait for the file's lock. No other process should be using the copy.
@@ -54,6 +55,8 @@ type Contents struct {
 	Volumes []*corev1.PersistentVolume
 	// Host has the hostPath volumes of the pods and workloads.
 	Host coverage.HostUsage
+	// WritableSince has the age of the paths in Host.Writable.
+	WritableSince claimdata.FirstTimes
 	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.
 	// A backup reads the volumes of one pod at the same instant.
 	VolumesOfPods [][]string

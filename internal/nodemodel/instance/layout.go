@@ -13,6 +13,7 @@ import (
 const (
 	IdentityFile      = "instance.json"
 	KeyFile           = "encryption.key"
+	OwnerLinks        = "state/owner-links.json"
 	RestoreStage      = ".restore"
 	RestoredImages    = "restored-images.tar"
 	RestoredManifests = "restored-manifests"
@@ -71,6 +72,8 @@ var layout = []entry{
 	{"state/encryption.json", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// A cluster still uses the volumes that were exported after the backup.
 	{"state/exported.json", backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
+	// The symlinks of the host are not restored, so the newer record describes them.
+	{OwnerLinks, backupWithParent, restorePrefersPresent, uninstallRemovesWithParent},
 	// The imported images are not in the backup, so the archives must be imported again.
 	{"state/images.json", backupWithParent, restoreDrops, uninstallRemovesWithParent},
 	// On another host, other processes have ports. A Service that counted as the holder would cut them off.

@@ -34,6 +34,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		PodsDir:           in.PodsDir(),
 		PodLogsDir:        in.Path("logs", "pods"),
 		ExportedFile:      in.ExportedState(),
+		LinksFile:         in.Path(instance.OwnerLinks),
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
 		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf040),

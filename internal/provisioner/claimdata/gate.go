@@ -14,7 +14,7 @@
 //	responds.go   the file server, if there is one, responds
 //	automount.go  the automount above it, if there is one, succeeds
 //	locate.go     the record names the claim as its owner
-//	links.go      the path has no symlink that a container can write
+//	links.go      the path has no symlink that a container may have created
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written
 //	mounts.go     the data is really there: its disk is mounted
@@ -74,6 +74,8 @@ type Config struct {
 	PodLogsDir string
 	// ExportedFile lists the PersistentVolumes that were exported to a cluster.
 	ExportedFile string
+	// LinksFile records the owner's symlinks.
+	LinksFile string
 	// SnapshotDir contains the node's snapshots.
 	SnapshotDir string
 	// OtherNodes has the root directories of the other nodes on this host, by ID.

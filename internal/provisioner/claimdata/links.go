@@ -19,8 +19,8 @@ import (
 )
 
 // The path of a volume may lead through a directory that a container can write, such as another volume. A symlink
-// there would let the container choose what root reads or replaces. So resolve follows only the links outside those
-// directories, and openPinned follows none, in case a container has created a link since.
+// there would let the container choose what root reads or replaces. So resolve follows only the owner's links, as
+// ownerlinks.go defines them, and openPinned follows none, in case a container has created a link since.
 
 // A LinkError is returned for a volume whose path has a symlink that a container can write.
 type LinkError struct {
@@ -30,10 +30,15 @@ type LinkError struct {
 
 	// isFixed is set if the path is that of a backup, so the owner cannot use another.
 	isFixed bool
+	// isOfClaim is set if the path is that of a PersistentVolume, which cannot be edited.
+	isOfClaim bool
 }
 
 func (e *LinkError) Error() string {
 	remedy := "replace the link with a directory; or, if you have created the link, use the path of its target instead"
+	if e.isOfClaim {
+		remedy = "replace the link with a directory; if you have created the link, bind mount its target on that directory"
+	}
 	if e.isFixed {
 		remedy = "to restore the data at this path, first replace the link with a directory"
 	}
@@ -41,7 +46,7 @@ func (e *LinkError) Error() string {
 }
 
 // resolve is realPath for the path of a volume. The error is a *LinkError.
-func (s *Session) resolve(path string) (string, error) {
+func (s *Session) resolve(v *Volume, path string) (string, error) {
 	resolved, rest := "/", path
 	for links := 0; rest != ""; {
 		var name string
@@ -49,16 +54,18 @@ func (s *Session) resolve(path string) (string, error) {
 		next := filepath.Join(resolved, name)
 		target, err := os.Readlink(next)
 		if errors.Is(err, unix.EINVAL) { // It is no symlink.
+			s.links.remove(next)
 			resolved = next
 			continue
 		}
 		if links++; err != nil || links > maxSymlinks {
-			return s.resolveParent(path)
+			return s.resolveParent(v, path)
 		}
 
-		if dir := s.writableAbove(next); dir != "" {
-			return "", &LinkError{Link: next, Writable: dir}
+		if !s.isOwnersLink(v, next, target) {
+			return "", &LinkError{Link: next, Writable: s.writableAbove(next), isOfClaim: v.pv != nil}
 		}
+		s.links.add(next, target)
 		if filepath.IsAbs(target) {
 			resolved = "/"
 		}
@@ -68,28 +75,36 @@ func (s *Session) resolve(path string) (string, error) {
 }
 
 // resolveParent is resolve for a path that does not exist.
-func (s *Session) resolveParent(path string) (string, error) {
+func (s *Session) resolveParent(v *Volume, path string) (string, error) {
 	parent := filepath.Dir(path)
 	if parent == path {
 		return path, nil
 	}
-	resolved, err := s.resolve(parent)
+	resolved, err := s.resolve(v, parent)
 	if err != nil {
 		return "", err
 	}
 	return filepath.Join(resolved, filepath.Base(path)), nil
 }
 
-// isRedirected reports whether resolve would reject a path that is only compared with others. Like resolveIfLocal,
-// it touches no filesystem that may hang.
-func (s *Session) isRedirected(path string) (found bool) {
+// isRedirected reports whether resolve would reject a volume whose path is only compared with others. Like
+// resolveIfLocal, it touches no filesystem that may hang.
+func (s *Session) isRedirected(v *Volume) (found bool) {
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	followLinks(mounts, path, func(link string) { found = found || s.writableAbove(link) != "" })
+	followLinks(mounts, s.confine(v.Path), func(link string) {
+		target, _ := os.Readlink(link) // No link with an empty target is on record.
+		found = found || !s.isOwnersLink(v, link, target)
+	})
 	return found
 }
 
 // writableAbove returns a directory above a file that a container can write, or "". The file's parent has no symlinks.
 func (s *Session) writableAbove(file string) string {
+	return dirAbove(file, s.writableDirs(slices.Concat(s.writable, s.writableByObjects)))
+}
+
+// dirAbove returns the one of some directories that contains a file, or "". The file's parent has no symlinks.
+func dirAbove(file string, dirs []string) string {
 	var ancestors []fs.FileInfo
 	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Lstat(dir); err == nil {
@@ -98,7 +113,7 @@ func (s *Session) writableAbove(file string) string {
 	}
 
 	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	for _, writable := range s.writableDirs() {
+	for _, writable := range dirs {
 		dir := resolveAmong(mounts, writable)
 		if dir != "/" && within(filepath.Dir(file), dir) {
 			return dir
@@ -115,16 +130,16 @@ func (s *Session) writableAbove(file string) string {
 	return ""
 }
 
-// writableDirs returns the directories in which containers can create files. It omits those of the host's system,
-// such as "/" and "/etc", because a container that can write there controls the host anyway.
-func (s *Session) writableDirs() []string {
+// writableDirs returns the directories in which containers can create files, given the paths of their volumes. It omits
+// those of the host's system, such as "/" and "/etc", because a container that can write there controls the host anyway.
+func (s *Session) writableDirs(paths []string) []string {
 	// These have the containers' own filesystems, and the volumes that end with their pods.
 	dirs := []string{filepath.Join(s.cfg.Owner.Root, "containerd"), "/var/lib/containerd", s.cfg.PodsDir}
 	dirs = slices.AppendSeq(dirs, maps.Values(s.cfg.OtherNodes))
 	for _, pool := range s.pools() {
 		dirs = append(dirs, string(pool))
 	}
-	for _, path := range slices.Concat(s.writable, s.writableByObjects) {
+	for _, path := range paths {
 		if class := pathclass.Of(path); class.IsData() || class == pathclass.Node {
 			dirs = append(dirs, s.confine(path))
 		}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -146,4 +147,68 @@ func TestLinkOfAContainerExcludesNothingFromARestore(t *testing.T) {
 	testkit.Must(t, err)
 	testkit.Must(t, plan.Apply(t.Context(), a))
 	wantFiles(t, v.Path, files{"db/data": "new"})
+}
+
+// linkInFileManager returns a host directory behind the owner's link, and the link's directory.
+func linkInFileManager(n *testNode) (v *Volume, srv string) {
+	files{"photo": "old"}.write(n.t, n.path("disk"))
+	files{"key": "secret"}.write(n.t, n.path("private"))
+	symlink(n.t, n.path("disk"), n.path("srv/photos"))
+	n.cfg.LinksFile = n.path("links.json")
+	return HostDirectory(n.path("srv/photos")), n.path("srv")
+}
+
+func TestLinkOfTheOwnerStaysTrusted(t *testing.T) {
+	n := newTestNode(t)
+	v, srv := linkInFileManager(n)
+	read := func() error {
+		_, _, err := n.read(v, SessionConfig{})
+		return err
+	}
+	relink := func(target string) {
+		testkit.Must(t, os.Remove(v.Path))
+		symlink(t, n.path(target), v.Path)
+	}
+	testkit.Must(t, read())
+
+	n.objects.Writable = []string{srv}
+	testkit.Must(t, read())
+	testkit.Must(t, n.restore(archive{claims: map[string]files{v.Claim: {"photo": "new"}}}, Overwrite, v))
+	wantFiles(t, n.path("disk"), files{"photo": "new"})
+
+	relink("private")
+	wantError(t, read(), "is a symlink")
+	relink("disk")
+	testkit.Must(t, read())
+
+	// Once the owner has replaced the link with a directory, a container cannot bring it back.
+	testkit.Must(t, os.Remove(v.Path))
+	testkit.Must(t, os.Mkdir(v.Path, 0o755))
+	testkit.Must(t, read())
+	relink("disk")
+	wantError(t, read(), "is a symlink")
+}
+
+func TestLinkThatAnEarlierReleaseHasFollowed(t *testing.T) {
+	before, after := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	for name, test := range map[string]struct {
+		lastRead, writableSince time.Time
+		isFollowed              bool
+	}{
+		"older than the backup and the writer": {after, after, true},
+		"newer than the backup":                {before, after, false},
+		"newer than the writer":                {after, before, false},
+		"a writer of unknown age":              {after, time.Time{}, false},
+	} {
+		n := newTestNode(t)
+		v, srv := linkInFileManager(n)
+		n.objects.Writable = []string{srv}
+		n.objects.WritableSince = FirstTimes{srv: test.writableSince}
+		// The second session has only the record.
+		for _, history := range []LinkHistory{{LastRead: map[string]time.Time{v.Claim: test.lastRead}}, {}} {
+			if _, _, err := n.read(v, SessionConfig{LinkHistory: history}); (err == nil) != test.isFollowed {
+				t.Errorf("%s: got %v, want the link to be followed: %t", name, err, test.isFollowed)
+			}
+		}
+	}
 }

@@ -134,7 +134,7 @@ func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 
 func (s *Session) locatePath(v *Volume) (place, error) {
 	path := s.confine(v.Path)
-	resolved, err := s.resolve(path)
+	resolved, err := s.resolve(v, path)
 	if err != nil {
 		return place{}, err
 	}
@@ -162,7 +162,7 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 	if s.cfg.ConfineDir != "" {
 		return place{}, fmt.Errorf("%s is outside the root directory, to which disks.confine restricts this node", v.Path)
 	}
-	path, err := s.resolve(v.Path)
+	path, err := s.resolve(v, v.Path)
 	if err != nil {
 		return place{}, err
 	}

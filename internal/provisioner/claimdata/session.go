@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"sync/atomic"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -53,6 +55,9 @@ type SessionConfig struct {
 	Backups []string
 	// Writable adds to [Objects.Writable], for the workloads that are not in the store.
 	Writable []string
+	// RestoredLinks is the [Config.LinksFile] of a node that is being restored, or "".
+	RestoredLinks string
+	LinkHistory   LinkHistory
 }
 
 // A Session is one command's access to the data of claims.
@@ -64,6 +69,9 @@ type Session struct {
 
 	writable          []string // see SessionConfig
 	writableByObjects []string // see SetObjects
+	links             ownerLinks
+	lastRead          map[string]time.Time // see LinkHistory
+	writableSince     FirstTimes           // see LinkHistory
 
 	volumes  []*Volume       // the volumes of all claims; see SetObjects
 	activity *atomic.Uint64  // counts the files and chunks that were copied
@@ -81,6 +89,8 @@ type poolVolume struct {
 
 // Open begins a session, which the caller closes.
 func (g *Gate) Open(cfg SessionConfig) *Session {
+	writableSince := FirstTimes{}
+	maps.Copy(writableSince, cfg.LinkHistory.WritableSince)
 	return &Session{
 		Gate:     g,
 		agent:    cfg.Agent,
@@ -90,6 +100,10 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		activity: &atomic.Uint64{},
 		output:   &fence{},
 		frozen:   map[string]bool{},
+
+		links:         loadOwnerLinks(g.cfg.LinksFile, cfg.RestoredLinks),
+		lastRead:      cfg.LinkHistory.LastRead,
+		writableSince: writableSince,
 	}
 }
 
@@ -102,13 +116,14 @@ func (s *Session) SetObjects(objects ...Objects) {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
 		s.writableByObjects = append(s.writableByObjects, o.writablePaths()...)
+		s.writableSince.addObjects(o)
 	}
 }
 
 // AddHostDirectory makes a host directory count as a claim where directories overlap, until the next SetObjects.
 // It ignores a directory whose path a container has redirected, which would otherwise claim a part of another volume.
 func (s *Session) AddHostDirectory(v *Volume) {
-	if !s.isRedirected(s.confine(v.Path)) {
+	if !s.isRedirected(v) {
 		s.volumes = append(s.volumes, v)
 	}
 }

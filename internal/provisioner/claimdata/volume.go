@@ -144,6 +144,8 @@ type Objects struct {
 	Volumes []*corev1.PersistentVolume
 	// Writable has the paths of the hostPath volumes that pods can write.
 	Writable []string
+	// WritableSince has the age of those paths, as far as it is known.
+	WritableSince FirstTimes
 }
 
 // List returns the volumes of the bound claims, sorted by claim, and the data that they do not cover.
