@@ -28,8 +28,10 @@ type application struct {
 	desired *revision.Revision
 
 	// objects are those of the active revision. Of a chart they are only [helmchart.Status.Objects].
-	objects  []manifest.Document
-	progress rollout.Progress
+	objects []manifest.Document
+	// releaseOf has the release of each object that is from a chart.
+	releaseOf map[manifest.Key]string
+	progress  rollout.Progress
 	// frozen is set until the applier and Helm have seen the end of a pause. The API may differ from objects.
 	frozen bool
 	// verdict and applied are the results of the last observation, and observeAt is when the next is due, or zero.
@@ -214,6 +216,7 @@ func (c *Controller) readProgress(a *application) {
 
 	var p rollout.Progress
 	a.objects = c.plain(a.Active.Documents)
+	a.releaseOf = map[manifest.Key]string{}
 	frozen := slices.ContainsFunc(a.objects, func(d manifest.Document) bool { return c.cfg.Applier.IsFrozen(d.Key) })
 	for _, d := range a.objects {
 		if c.cfg.Applier.IsApplied(d) {
@@ -231,6 +234,9 @@ func (c *Controller) readProgress(a *application) {
 		}
 		status := c.cfg.Charts.Status(release, a.Active.Charts[release])
 		a.objects = append(a.objects, status.Objects...)
+		for _, d := range status.Objects {
+			a.releaseOf[d.Key] = release
+		}
 		frozen = frozen || status.Frozen
 		p.Applying = p.Applying || status.Progress.Applying
 		if !p.Final && status.Progress.Rejection != nil {

@@ -461,7 +461,24 @@ func (a *application) view(f revision.Facts) control.Application {
 	view.Outdated = a.outdatedConfig()
 	a.describeStart(&view)
 	describeObjects(&view, a.objects)
+	view.HostVolumes = a.hostVolumes()
 	return view
+}
+
+// hostVolumes returns the hostPath volumes of the workloads, with their annotations for backups.
+func (a *application) hostVolumes() (volumes []hostvolume.Volume) {
+	annotations := map[string]map[string]string{} // by release
+	for _, d := range a.documents() {
+		if helmchart.IsChart(d) {
+			annotations[helmchart.Release(d).String()] = d.Meta().GetAnnotations()
+		}
+	}
+	for _, d := range a.objects {
+		if pod, _ := d.Pod(); pod != nil && rollout.IsWorkload(d.Key) {
+			volumes = append(volumes, hostvolume.OfChart(annotations[a.releaseOf[d.Key]], pod.Annotations, pod.Spec)...)
+		}
+	}
+	return volumes
 }
 
 // describeObjects adds what an application runs, stores and serves.
@@ -472,9 +489,6 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 		if rollout.IsWorkload(d.Key) {
 			view.Workloads = append(view.Workloads, rollout.ObjectOf(d.Key))
 			hostPaths.Insert(rollout.HostPathsOf(d)...)
-			if pod, _ := d.Pod(); pod != nil {
-				view.HostVolumes = append(view.HostVolumes, hostvolume.Of(pod.Annotations, pod.Spec)...)
-			}
 		}
 
 		switch obj := d.Object.(type) {

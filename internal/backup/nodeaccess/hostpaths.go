@@ -100,6 +100,8 @@ func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (cove
 		} else {
 			addUnchecked(&usage, record)
 		}
+	} else if record, err := loadHostPaths(a.Node.Root); err == nil {
+		usage.Volumes = append(usage.Volumes, ofUnreadCharts(record.Volumes, apps)...)
 	}
 
 	usage.Volumes = slices.Compact(slices.SortedFunc(slices.Values(usage.Volumes), hostvolume.Compare))
@@ -125,13 +127,24 @@ func withApplications(inStore coverage.HostUsage, apps []control.Application) co
 		for _, v := range app.HostVolumes {
 			// During a pause, the owner may have edited the workload in the API. On a node with a restricted
 			// namespace, so may a user.
-			mayBeEdited := app.State == appstatus.Paused && !inStore.IsRestricted && hasPath(inStore.Volumes, v.Path)
+			mayBeEdited := app.State == appstatus.Paused && !v.ByChart && !inStore.IsRestricted && hasPath(inStore.Volumes, v.Path)
 			if hasStopped(app) || (v.Mode != "" && !mayBeEdited) {
 				usage.Volumes = append(usage.Volumes, v)
 			}
 		}
 	}
 	return usage
+}
+
+// ofUnreadCharts returns the recorded volumes of HelmCharts that no application lists, while an application is still
+// busy. The agent may have just started, and not have read that chart's objects yet.
+func ofUnreadCharts(recorded []hostvolume.Volume, apps []control.Application) []hostvolume.Volume {
+	if !slices.ContainsFunc(apps, func(app control.Application) bool { return app.Pending || app.Starting }) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(recorded), func(v hostvolume.Volume) bool {
+		return !v.ByChart || slices.ContainsFunc(apps, func(app control.Application) bool { return hasPath(app.HostVolumes, v.Path) })
+	})
 }
 
 // areComplete reports whether the applications have all their volumes. The chart of a stopped application may not

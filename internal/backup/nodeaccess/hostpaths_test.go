@@ -13,6 +13,7 @@ import (
 
 func TestHostPathsOfApplications(t *testing.T) {
 	annotated, plain := []hostvolume.Volume{{Path: "/srv", Mode: "live"}}, []hostvolume.Volume{{Path: "/srv"}}
+	byChart := []hostvolume.Volume{{Path: "/srv", Mode: "live", ByChart: true}}
 	for name, test := range map[string]struct {
 		stopped, paused, restricted bool
 		declared, inStore, want     []hostvolume.Volume
@@ -24,6 +25,7 @@ func TestHostPathsOfApplications(t *testing.T) {
 		"a Job that has ended":         {declared: plain},
 		"starting, and shared":         {declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
 		"paused, and edited by anyone": {paused: true, restricted: true, declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
+		"a paused chart":               {paused: true, declared: byChart, inStore: plain, want: slices.Concat(plain, byChart)},
 		"paused, and edited":           {paused: true, declared: annotated, inStore: plain, want: plain},
 	} {
 		app := control.Application{Stopped: test.stopped, HostVolumes: test.declared, Workloads: make([]health.Object, 1)}
@@ -38,5 +40,22 @@ func TestHostPathsOfApplications(t *testing.T) {
 	}
 	if areComplete([]control.Application{{Stopped: true}}) {
 		t.Error("a stopped application without workloads counts as known")
+	}
+}
+
+func TestAnnotationOfAChartSurvivesAStart(t *testing.T) {
+	byChart := []hostvolume.Volume{{Path: "/srv/chart", Mode: "live", ByChart: true}}
+	recorded := append([]hostvolume.Volume{{Path: "/srv/pod", Mode: "live"}}, byChart...)
+	for name, test := range map[string]struct {
+		app  control.Application
+		want []hostvolume.Volume
+	}{
+		"the chart is not read yet":  {control.Application{Pending: true}, byChart},
+		"the annotation was removed": {control.Application{Pending: true, HostVolumes: []hostvolume.Volume{{Path: "/srv/chart"}}}, nil},
+		"the volume was removed":     {control.Application{}, nil},
+	} {
+		if got := ofUnreadCharts(recorded, []control.Application{test.app}); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
 	}
 }

@@ -48,10 +48,10 @@ func gapProblem(p Part) health.Problem {
 			wellknown.BackupExcludePaths + "; this warning ends with the next backup at the latest"
 	case coverage.File:
 		problem.Message = "this hostPath volume is a single file, and scheduled backups include only directories"
-		problem.Hint = shellword.Remedyf("add its directory to backups.hostPaths, or give the pod's template the annotation %s: exclude if it needs no backup", p.Undecided)
+		problem.Hint = shellword.Remedyf("add its directory to backups.hostPaths, or give the pod's template or its HelmChart the annotation %s: exclude if it needs no backup", p.Undecided)
 	default:
 		problem.Message = "the last scheduled backup omitted this hostPath volume, to which a pod could write"
-		problem.Hint = shellword.Remedyf("give the pod's template the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
+		problem.Hint = shellword.Remedyf("give the pod's template or its HelmChart the annotation %[1]s: consistent, or %[1]s: exclude if it needs no backup", p.Undecided)
 	}
 	return problem
 }

@@ -1,6 +1,7 @@
 package hostvolume
 
 import (
+	"maps"
 	"path"
 	"strings"
 
@@ -37,6 +38,19 @@ func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
 			}
 		}
 		volumes[i].Excluded = strings.Join(excluded, "\n")
+	}
+	return volumes
+}
+
+// OfChart is [Of] for a pod of a HelmChart with some annotations, which override the pod's own. Many charts have no
+// value for the annotations of their pods. chart may be nil.
+func OfChart(chart, annotations map[string]string, spec corev1.PodSpec) []Volume {
+	merged := map[string]string{}
+	maps.Copy(merged, annotations)
+	maps.Copy(merged, chart)
+	volumes := Of(merged, spec)
+	for i, v := range volumes {
+		volumes[i].ByChart = chart[wellknown.BackupVolumePrefix+v.Name] != ""
 	}
 	return volumes
 }

@@ -19,6 +19,8 @@ type Volume struct {
 	Mode string `json:"mode"`
 	// Excluded has the relative paths of the volumes inside this one that the same pod excludes, one on each line.
 	Excluded string `json:"excluded,omitempty"`
+	// ByChart is set if Mode is the annotation of the pod's HelmChart, which no object of the API has.
+	ByChart bool `json:"byChart,omitempty"`
 }
 
 // Compare orders volumes by their paths, and then by their other fields.

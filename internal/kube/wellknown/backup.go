@@ -3,7 +3,7 @@ package wellknown
 const (
 	// Backup is the annotation of a claim that says how scheduled backups treat it.
 	Backup = "holdfast.dev/backup"
-	// BackupVolumePrefix and the name of a hostPath volume form the same annotation for a pod.
+	// BackupVolumePrefix and the name of a hostPath volume form the same annotation for a pod, or its HelmChart.
 	BackupVolumePrefix = "backup.holdfast.dev/"
 	// BackupExcludePaths is the annotation of a claim that lists the paths which scheduled backups omit.
 	BackupExcludePaths = "holdfast.dev/backup-exclude"
