@@ -139,7 +139,7 @@ type Config struct {
 	// are called from one goroutine.
 	Images, Containers func(ctx context.Context) error
 	// IdleImage removes one image that a workload needs but no pod uses now, and reports whether there was one. It
-	// is called like Images, if that has not freed enough. Optional.
+	// is called like Images, if a pod would otherwise be evicted. Optional.
 	IdleImage func(ctx context.Context) (removed bool, err error)
 	// ReleaseMemory returns this process's unused memory to the kernel. Optional.
 	ReleaseMemory func()

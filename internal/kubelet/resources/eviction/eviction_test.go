@@ -476,6 +476,22 @@ func TestIdleImagesAreTheLastResort(t *testing.T) {
 	}
 }
 
+func TestIdleImagesStayIfNoPodWouldBeEvicted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost()
+		h.devices[imageDir] = h.devices[nodeDir]
+		r := start(t, h, hard("nodefs.available", "10%"), func(c *Config) {
+			c.IdleImage = func(context.Context) (bool, error) {
+				t.Error("an idle image is removed")
+				return false, nil
+			}
+		})
+		r.after(time.Second, "")
+		h.do(func() { h.others = 950 })
+		r.after(19*time.Second, "DiskPressure", "changed", "remove containers", "remove images", "remove containers", "remove images")
+	})
+}
+
 func TestDiskIsLow(t *testing.T) {
 	for name, test := range map[string]struct {
 		oneDisk bool

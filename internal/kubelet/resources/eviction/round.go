@@ -93,9 +93,6 @@ func (m *Manager) relievePressure(ctx context.Context, act []int, seen observati
 
 		if m.reclaim(ctx, t.signal, l) {
 			seen, l = m.observe(ctx)
-			for t.crossed(seen, true) && m.removeIdleImage(ctx, t.signal, l) {
-				seen, l = m.observe(ctx)
-			}
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -135,15 +132,22 @@ func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) bool {
 	return true
 }
 
-// removeIdleImage reports whether it has removed an image that a workload must pull again. That is the last resort
-// before an eviction.
-func (m *Manager) removeIdleImage(ctx context.Context, s Signal, l layout) bool {
-	if m.cfg.IdleImage == nil || !s.isDisk() || !l.containsImages(s) || ctx.Err() != nil {
+// removeIdleImages removes images that workloads must pull again, and reports whether that has relieved a threshold.
+// It is the last resort before an eviction, so a disk for which no pod is evicted keeps those images.
+func (m *Manager) removeIdleImages(ctx context.Context, t threshold, l layout) bool {
+	if m.cfg.IdleImage == nil || !t.signal.isDisk() || !l.containsImages(t.signal) {
 		return false
 	}
-	removed, err := m.cfg.IdleImage(ctx)
-	m.logChange("idle images", err)
-	return removed
+	for {
+		if seen, _ := m.observe(ctx); !t.crossed(seen, true) {
+			return true
+		}
+		removed, err := m.cfg.IdleImage(ctx)
+		m.logChange("idle images", err)
+		if !removed {
+			return false
+		}
+	}
 }
 
 // candidates measures the running pods and ranks them. ok is false if their usage is not known yet.
@@ -187,6 +191,9 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 			return nil, s.explain(order, before, false, namedVolume{})
 		}
 		return nil, m.explainDisk(ctx, s, order, before, l)
+	}
+	if m.removeIdleImages(ctx, t, l) || ctx.Err() != nil {
+		return nil, ""
 	}
 	if t.signal == MemoryAvailable {
 		m.lastGrower = s.grower(order, before, time.Now())
