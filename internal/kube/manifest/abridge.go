@@ -31,7 +31,7 @@ func abridge(text []byte, step int) []byte {
 			prefix = append(prefix, text[from:cut.start]...)
 			from = cut.end
 		}
-		prefix = append(prefix, text[from:end]...)
+		prefix = append(append(prefix, text[from:end]...), '\n')
 
 		if root := parsePrefix(prefix); root != nil {
 			cuts = findCuts(text[:end], cuts, root)
@@ -68,7 +68,7 @@ func blankOut(text []byte, cuts []span) []byte {
 func parsePrefix(prefix []byte) *yaml.Node {
 	for _, ending := range [][]byte{guessEnding(prefix), nil} {
 		var doc yaml.Node
-		if yaml.Unmarshal(slices.Concat(prefix, []byte("\n"), ending), &doc) == nil && len(doc.Content) > 0 {
+		if yaml.Unmarshal(append(prefix, ending...), &doc) == nil && len(doc.Content) > 0 {
 			return doc.Content[0]
 		}
 	}

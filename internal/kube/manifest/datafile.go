@@ -55,25 +55,45 @@ func isForeign(data []byte, size int) bool {
 	if err != nil || len(data) > MaxFileSize {
 		return false
 	}
-	abridged := make([]byte, 0, len(text))
+	var documents foreignDocuments
 	for chunk := range split("", text) {
-		abridged = append(abridged, abridge(chunk.data, size)...)
+		// One decoder for all documents would keep all their comments.
+		if err = documents.add(abridge(chunk.data, size)); err != nil {
+			break
+		}
 	}
 
-	decoder := yaml.NewDecoder(bytes.NewReader(abridged))
-	found := false
-	for {
+	// A directive or an anchor can apply beyond a separator.
+	if err != nil && bytes.ContainsAny(text, "%*") {
+		var abridged []byte
+		for chunk := range split("", text) {
+			abridged = append(abridged, abridge(chunk.data, size)...)
+		}
+		documents = foreignDocuments{}
+		err = documents.add(abridged)
+	}
+	return err == nil && documents.hasCollection && !documents.hasManifest
+}
+
+// foreignDocuments is what [IsForeign] has found so far.
+type foreignDocuments struct{ hasCollection, hasManifest bool }
+
+// add reads the documents of a text.
+func (f *foreignDocuments) add(text []byte) error {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for !f.hasManifest {
 		var document yaml.Node
-		if err := decoder.Decode(&document); err != nil {
-			return found && errors.Is(err, io.EOF)
+		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return err
 		}
 		for _, root := range document.Content {
-			if resemblesManifest(root) {
-				return false
-			}
-			found = found || root.Kind != yaml.ScalarNode
+			f.hasManifest = resemblesManifest(root)
+			f.hasCollection = f.hasCollection || root.Kind != yaml.ScalarNode
 		}
 	}
+	return nil
 }
 
 // resemblesManifest reports whether a document was probably meant for the node. One well-known key among

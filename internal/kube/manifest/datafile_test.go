@@ -18,6 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -26,6 +27,8 @@ func TestIsForeign(t *testing.T) {
 		"{\n\t\"extends\": [\"config:base\"]\n}": true,
 		"apiVersion: v2\nname: chart":            true,
 		"kind: DaemonSet\nimage: {tag: x}":       true,
+		"%YAML 1.1\n---\na: b":                   true,
+		"a: &x b\n---\nc: *x":                    true,
 		"- hosts: all":                           true,
 		"apiVersion: v1\nknd: Pod\nmetadata: {}": false,
 		"a: b\n---\nKind: Pod\nspec: {}":         false,
@@ -53,7 +56,10 @@ func checkSkimming(t *testing.T, p *Parser, data []byte, size int) {
 			}
 		}
 	}
-	if got, want := isForeign(data, size), isForeign(data, MaxFileSize); got != want {
+	text, errText := textfile.Decode(data)
+	var stream foreignDocuments
+	want := errText == nil && stream.add(text) == nil && stream.hasCollection && !stream.hasManifest
+	if got := isForeign(data, size); got != want {
 		t.Fatalf("foreign in steps of %d bytes: got %t, want %t\n%q\nabridged:\n%q", size, got, want, data, abridge(data, size))
 	}
 }
@@ -221,7 +227,7 @@ func TestDataFileTakesLittleMemory(t *testing.T) {
 		"keys.yaml":      fill("all:\n  rows:\n", "    N: [1, 2]\n    tN: |\n      [\n", ""),
 		"dashes.yaml":    fill("", "-\n    a: N\n", ""),
 		"truncated.yaml": fill("rows: [\n", "N,\n", ""),
-		"documents.yaml": fill("", "---\na: N\n", ""),
+		"documents.yaml": fill("", "---\na: N # b\n", ""),
 	} {
 		var r Result
 		peak := peakHeap(func() {
