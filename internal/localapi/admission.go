@@ -96,7 +96,9 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
-		custom("HoldfastHelmRevisions", func() (admission.Interface, error) { return &helmRevisionsPlugin{}, nil }),
+		custom("HoldfastHelmRevisions", func() (admission.Interface, error) {
+			return &helmRevisionsPlugin{isManaged: s.isManagedRelease}, nil
+		}),
 		custom("HoldfastEntryLimit", func() (admission.Interface, error) {
 			return &entryLimitPlugin{kubelet: NodeUser(s.cfg.NodeName)}, nil
 		}),

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/apimachinery/pkg/types"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/storage/value"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -152,6 +153,8 @@ type Server struct {
 	checkClaim binder.ClaimCheck
 	admitPorts binder.PortAdmission
 	keptPlaces binder.PlaceKeeper
+	// Set by ConnectCharts; may be nil.
+	isManagedRelease func(types.NamespacedName) bool
 
 	cfg       Config
 	log       *slog.Logger

@@ -23,6 +23,7 @@ func start(t *testing.T, change func(*Config)) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
+	s.ConnectCharts(isManagedRelease)
 	ctx, cancel := context.WithCancel(context.Background()) // t.Context ends before Cleanup
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()

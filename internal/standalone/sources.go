@@ -118,6 +118,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 		if err != nil {
 			return nil, err
 		}
+		api.ConnectCharts(s.charts.Manages)
 	}
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,

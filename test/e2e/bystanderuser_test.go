@@ -83,7 +83,7 @@ func (b *bystanderNode) imitateNames() {
 	b.applyAsGuest(guestTemplate, map[string]string{"claim": b.claimPath(guestNamespace + "/own")})
 
 	// No file defines the first release, and a file is about to define the second.
-	b.applyAsGuest(b.forgedRevision("shop", 1, "failed")+b.forgedRevision("portal", 1, "failed"), nil)
+	b.applyAsGuest(b.forgedRevision("shop", 1, "failed")+b.forgedRevision("portal", 1, "failed")+b.forgedRevision("portal", 9, "deployed"), nil)
 }
 
 // imitateObjects is what the user does while the owner's applications run.
@@ -95,7 +95,11 @@ func (b *bystanderNode) imitateObjects() {
 			"replicaSet": string(b.podsOfApp(app)[0].OwnerReferences[0].UID),
 		})
 	}
-	b.applyAsGuest(b.forgedRevision("portal", 10*b.step, "deployed"), nil)
+
+	revision := b.forgedRevision("portal", 10*b.step, "deployed")
+	if out, _ := b.run(revision, kubectlBin, "--kubeconfig", b.dir+"/kubeconfig", "create", "-f", "-"); !strings.Contains(out, "only an administrator") {
+		b.t.Errorf("the user adds a revision to a HelmChart's release: got %q, want a rejection", out)
+	}
 }
 
 // forgedRevision returns the Secret of a Helm revision with the node's labels. Its objects and its hook are markers
@@ -112,14 +116,7 @@ func (b *bystanderNode) forgedRevision(release string, number int, status string
 	})
 	testkit.Must(b.t, err)
 
-	// A later revision copies the labels of the node's newest one, which the user can read.
-	labels := map[string]string{"holdfast.dev/chart": "created"}
-	if number > 1 {
-		all := b.kubectl("get", "secrets", "-n", guestNamespace, "-l", helmrecord.TrustedSelector+",name="+release, "-o", "jsonpath={.items[-1].metadata.labels}")
-		testkit.Must(b.t, json.Unmarshal([]byte(all), &labels))
-	}
-	labels["owner"], labels["name"], labels["version"], labels["status"] = "helm", release, strconv.Itoa(number), status
-
+	labels := map[string]string{"owner": "helm", "name": release, "version": strconv.Itoa(number), "status": status, "holdfast.dev/chart": "created"}
 	secret, err := json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Secret", "type": "helm.sh/release.v1",
 		"metadata": map[string]any{"name": fmt.Sprintf("%s%s.v%d", helmrecord.NamePrefix, release, number), "labels": labels},

@@ -15,7 +15,7 @@ import (
 )
 
 // TestChartsIgnoreLimitedUsers takes a HelmChart through its life, while a user who may edit its namespace
-// writes revisions that list objects of another namespace.
+// writes revisions that list objects of another namespace. That succeeds only before the HelmChart exists.
 func TestChartsIgnoreLimitedUsers(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -31,7 +31,7 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 	bystanderUID := n.kubectl("-n", "kube-system", "get", "configmap/bystander", "-o", "jsonpath={.metadata.uid}")
 
 	secretOf := func(number int) string { return fmt.Sprintf("%sshop.v%d", helmrecord.NamePrefix, number) }
-	forge := func(number int, status, owner string) {
+	tryForge := func(number int, status, owner string) (string, error) {
 		data, err := helmrecord.Encode(map[string]any{
 			"name": "shop", "namespace": "kube-system", "version": number, "info": map[string]any{"status": status},
 			"chart":    map[string]any{"metadata": map[string]any{"name": "app", "version": "1.0.0"}},
@@ -39,9 +39,21 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 			"hooks":    []any{map[string]any{"name": "marker", "kind": "ConfigMap", "manifest": marker, "events": []string{"pre-delete", "pre-rollback"}}},
 		})
 		testkit.Must(t, err)
-		n.kubectlIn(fmt.Sprintf(`{apiVersion: v1, kind: Secret, type: helm.sh/release.v1, data: {release: %s}, metadata: {name: %s,
+		return n.tryKubectl(fmt.Sprintf(`{apiVersion: v1, kind: Secret, type: helm.sh/release.v1, data: {release: %s}, metadata: {name: %s,
   finalizers: [example.com/stay], labels: {owner: %s, name: shop, version: "%d", status: %s, holdfast.dev/chart: created}}}`,
 			base64.StdEncoding.EncodeToString(data), secretOf(number), owner, number, status), "--as=ci", "create", "-f", "-")
+	}
+	forge := func(number int, status, owner string) {
+		t.Helper()
+		if out, err := tryForge(number, status, owner); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	wantRejection := func(out string, err error) {
+		t.Helper()
+		if err == nil || !strings.Contains(out, "only an administrator") {
+			t.Errorf("got %q, want a rejection", out)
+		}
 	}
 	deployed := func(number int, value string) {
 		t.Helper()
@@ -66,23 +78,22 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 
 	t.Log("an installation over the user's release of the same name")
 	n.holdfast("helm", "--kube-as-user=ci", "install", "shop", sourceOf(configMap("shop", "k: users")))
-	forge(2, "deployed", "helm")
+	forge(2, "failed", "nobody") // it only occupies the name
+	forge(3, "pending-upgrade", "helm")
+	forge(9, "deployed", "helm")
 	n.write("shop.yaml", first)
 	deployed(1, "first")
 	n.awaitState("shop", "Good", "")
-	for _, command := range [][]string{{"label", "secret", secretOf(1), "--overwrite", "status=failed"}, {"delete", "secret", secretOf(1)}} {
-		if out, _ := n.tryKubectl("", append([]string{"--as=ci"}, command...)...); !strings.Contains(out, "only an administrator") {
-			t.Errorf("%s: got %q, want a rejection", command, out)
-		}
-	}
+	wantRejection(n.tryKubectl("", "--as=ci", "label", "secret", secretOf(1), "--overwrite", "status=failed"))
+	wantRejection(n.tryKubectl("", "--as=ci", "delete", "secret", secretOf(1)))
 
 	t.Log("an upgrade and a rollback")
-	forge(2, "failed", "nobody") // it only occupies the name
-	forge(9, "failed", "helm")
+	wantRejection(tryForge(10, "failed", "helm"))
 	n.write("shop.yaml", second)
 	deployed(2, "second")
 	n.awaitState("shop", "Good", "")
-	forge(3, "pending-upgrade", "helm")
+	wantRejection(tryForge(3, "pending-upgrade", "helm"))
+	wantRejection(tryForge(3, "failed", "nobody"))
 	n.holdfast("rollback", "shop")
 	deployed(3, "first")
 	n.awaitState("shop", "RolledBack", "")
@@ -97,7 +108,7 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 
 	t.Log("a removal")
 	n.remove("shop.yaml")
-	forge(6, "failed", "helm")
+	wantRejection(tryForge(6, "failed", "helm"))
 	n.awaitAbsent("configmap/shop")
 
 	if got := n.kubectl("-n", "kube-system", "get", "configmap", "bystander", "marker", "--ignore-not-found", "-o", "jsonpath={..uid}"); got != bystanderUID {

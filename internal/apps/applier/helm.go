@@ -189,11 +189,11 @@ func (r *round) checkRelease(ctx context.Context, key manifest.Key, obj *object)
 		return "", nil
 	}
 	release := ReleaseOf(obj)
-	exists, err := r.hasRevisions(ctx, release, "")
+	revisions, err := r.ownerRevisions(ctx, key, obj)
 	if err != nil {
 		return "", err
 	}
-	if exists {
+	if len(revisions) > 0 {
 		r.tombstones.forget(key)
 		r.watch(secretKind, deletion)
 		return fmt.Sprintf("Helm release %s exists", release), nil

@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -86,11 +88,11 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 	if release.Name == "" || isHandedOver(obj) {
 		return false, nil
 	}
-	isInstalled, err := r.hasRevisions(ctx, release, ",status notin (uninstalling,uninstalled,superseded)")
+	revisions, err := r.ownerRevisions(ctx, key, obj)
 	if err != nil {
 		return false, err
 	}
-	if !isInstalled {
+	if !slices.ContainsFunc(revisions, isCurrentRevision) {
 		return false, nil
 	}
 
@@ -111,17 +113,40 @@ func (r *round) yieldToRelease(ctx context.Context, key manifest.Key, obj *objec
 	return true, nil
 }
 
-// hasRevisions reports whether a release has trusted revisions. selector is appended to their label selector.
-func (s session) hasRevisions(ctx context.Context, release types.NamespacedName, selector string) (bool, error) {
+// ownerRevisions returns the revisions of the release that an object names, as far as they can own the object.
+func (s session) ownerRevisions(ctx context.Context, key manifest.Key, obj *object) ([]object, error) {
+	release := ReleaseOf(obj)
 	if release.Name == "" {
-		return false, nil
+		return nil, nil
 	}
 	secrets := s.metadata.Resource(s.resources[secretKind].gvr).Namespace(release.Namespace)
-	revisions, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: helmrecord.TrustedSelector + ",name=" + release.Name + selector})
+	list, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: helmrecord.OwnerSelector(release, key.Namespace)})
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	return len(revisions.Items) > 0, nil
+
+	// A user who may not write a Role or a RoleBinding could still create the release that its old annotations name,
+	// and so keep the permissions that the owner revokes.
+	precedesAnnotation := func(revision object) bool { return isAnnotatedSince(obj, revision.CreationTimestamp) }
+	if key.Group == rbacv1.GroupName && !slices.ContainsFunc(list.Items, precedesAnnotation) {
+		return slices.DeleteFunc(list.Items, func(revision object) bool { return helmrecord.IsUntrusted(&revision) }), nil
+	}
+	return list.Items, nil
+}
+
+// isAnnotatedSince reports whether a client other than the Applier has written the name of an object's release, and
+// has written the object at or after a time.
+func isAnnotatedSince(obj *object, since metav1.Time) bool {
+	annotation := fieldpath.MakePathOrDie("metadata", "annotations", releaseNameAnnotation)
+	return slices.ContainsFunc(obj.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+		isRecent := m.Manager != Manager && m.Time != nil && !m.Time.Before(&since)
+		return isRecent && m.FieldsV1 != nil && parseFields(m.FieldsV1.GetRawString()).Has(annotation)
+	})
+}
+
+// isCurrentRevision reports whether a revision shows that its release is installed.
+func isCurrentRevision(revision object) bool {
+	return !slices.Contains([]string{"uninstalling", "uninstalled", "superseded"}, revision.Labels["status"])
 }
 
 // GiveToRelease marks an object so that Helm accepts it as part of a release. If resourceVersion is set, the

@@ -1,6 +1,7 @@
 package applier_test
 
 import (
+	"fmt"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -136,6 +137,68 @@ func TestPruningRetainsData(t *testing.T) {
 		c.want("persistentvolumeclaims/v-shop-0", identity, data)
 		c.delete("persistentvolumeclaims/v-shop-0")
 		c.awaitAbsent("secrets/shop")
+	})
+
+	// An administrator can store an untrusted revision too, as a backup tool does.
+	untrusted := func(release string) string {
+		return "{apiVersion: v1, kind: Secret, metadata: {name: " + release + `.v1, labels: {owner: helm, name: ` + release +
+			`, status: deployed, version: "1", holdfast.dev/untrusted-revision: "1"}}}`
+	}
+	memberOf := func(release string) string {
+		return "annotations: {meta.helm.sh/release-name: " + release + ", meta.helm.sh/release-namespace: default}"
+	}
+
+	t.Run("an untrusted release takes over only in its namespace", func(t *testing.T) {
+		c, r := newCluster(t, cfg), start(t, cfg)
+		elsewhere := cluster{t, c.client, "kube-public"}
+		const role = "---\n{apiVersion: rbac.authorization.k8s.io/v1, kind: %s, metadata: {name: %s, %s}}\n"
+		r.update(docs(t, `
+{apiVersion: v1, kind: ConfigMap, metadata: {name: taken}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: taken, namespace: kube-public}}
+`+fmt.Sprintf(role, "ClusterRole", "taken", "")+fmt.Sprintf(role, "Role", "taken", "")+fmt.Sprintf(role, "Role", "exported", memberOf("users"))))
+		const (
+			taken       = "roles.rbac.authorization.k8s.io/taken"
+			exported    = "roles.rbac.authorization.k8s.io/exported"
+			clusterRole = "clusterroles.rbac.authorization.k8s.io/taken"
+		)
+		before := map[string]string{"configmaps/taken": c.awaitPresent("configmaps/taken"), taken: c.awaitPresent(taken)}
+		c.awaitPresent(exported)
+		c.awaitPresent(clusterRole)
+		elsewhere.awaitPresent("configmaps/taken")
+
+		c.create("secrets", untrusted("users"))
+		takeOver := "{metadata: {" + memberOf("users") + "}}"
+		for _, object := range []string{"configmaps/taken", taken, clusterRole} {
+			c.patch(object, takeOver)
+		}
+		elsewhere.patch("configmaps/taken", takeOver)
+
+		r.update(nil)
+		elsewhere.awaitAbsent("configmaps/taken")
+		c.awaitAbsent(clusterRole)
+		c.awaitAbsent(exported) // the release only has the name that the Role's annotation has always had
+		r.awaitIdle(t)
+		for object, uid := range before {
+			c.want(object, identity+`{.metadata.labels.holdfast\.dev/manifest}`, uid)
+		}
+	})
+
+	t.Run("an untrusted release retains what a removed chart has left to it", func(t *testing.T) {
+		c, r := newCluster(t, cfg), start(t, cfg)
+		r.update(nil)
+		c.create("secrets", untrusted("wiki"))
+		c.create("secrets", "{apiVersion: v1, kind: Secret, metadata: {name: wiki, "+memberOf("wiki")+"}}")
+		password := c.awaitPresent("secrets/wiki")
+		wiki := types.NamespacedName{Namespace: "default", Name: "wiki"}
+		deletion := applier.HelmDeletion{Resource: schema.ParseGroupResource("secrets"), Namespace: "default", Name: "wiki", Release: wiki, Uninstall: true}
+		if err := r.DeleteForHelm(t.Context(), deletion); err != nil {
+			t.Fatal(err)
+		}
+		r.awaitIdle(t)
+		c.want("secrets/wiki", identity, password)
+		c.delete("secrets/wiki.v1")
+		c.awaitAbsent("secrets/wiki")
 	})
 }
 

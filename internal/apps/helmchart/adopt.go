@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -81,17 +80,17 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 		return false, applier.TerminatingError(object.String())
 	}
 
-	releases, err := o.histories(ctx, "")
-	if err != nil {
-		return false, err
+	release := applier.ReleaseOf(obj)
+	hasOtherRelease := false
+	if release.Name != "" && release != o.release {
+		if hasOtherRelease, err = o.canOwn(ctx, release, obj.Namespace); err != nil {
+			return false, err
+		}
 	}
 
-	isOtherRelease := func(release types.NamespacedName) bool {
-		return release != o.release && releases[release].isInstalled()
-	}
 	isDefined := slices.ContainsFunc(o.desired.Load().docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
-	owner := ownerOf(obj, isDefined, isOtherRelease)
-	isOrphanOfRelease := owner == "" && applier.ReleaseOf(obj).Name != ""
+	owner := ownerOf(obj, isDefined, hasOtherRelease)
+	isOrphanOfRelease := owner == "" && release.Name != ""
 	switch {
 	case object.Kind != claimKind && !isOrphanOfRelease:
 		// An object other than a claim is adopted only if a removed release has left it.
@@ -108,14 +107,14 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	return true, o.cfg.Applier.GiveToRelease(ctx, key, obj.ResourceVersion, o.release)
 }
 
-// ownerOf describes the owner of an object, or returns "". isDefined is whether a file has the object. A
-// removed release owns nothing, although the objects that it leaves have its annotations.
-func ownerOf(obj metav1.Object, isDefined bool, isOtherRelease func(types.NamespacedName) bool) string {
-	release := applier.ReleaseOf(obj)
+// ownerOf describes the owner of an object, or returns "". isDefined is whether a file has the object, and
+// hasOtherRelease whether the release in its annotations owns it. A removed release owns nothing, although the
+// objects that it leaves have its annotations.
+func ownerOf(obj metav1.Object, isDefined, hasOtherRelease bool) string {
 	owners := obj.GetOwnerReferences()
 	switch {
-	case isOtherRelease(release):
-		return "release " + release.String()
+	case hasOtherRelease:
+		return "release " + applier.ReleaseOf(obj).String()
 	case len(owners) > 0:
 		return owners[0].Kind + " " + owners[0].Name
 	case isDefined:

@@ -45,7 +45,7 @@ type Config struct {
 	// CacheDir contains downloaded charts, and WorkDir contains temporary files with credentials.
 	// Both are created when they are needed.
 	CacheDir, WorkDir string
-	// StateFile names the releases that the Controller may remove.
+	// StateFile names the releases that the Controller manages, and may remove.
 	StateFile string
 	// Cluster and Parser inspect hooks and decode the objects of releases.
 	Cluster *rollout.Cluster
@@ -96,7 +96,7 @@ type desiredState struct {
 	prune bool
 }
 
-// New returns a Controller. It starts nothing.
+// New returns a Controller. It starts nothing. It fails if its state file was written by a newer release.
 func New(cfg Config) (*Controller, error) {
 	api := rest.CopyConfig(cfg.API)
 	api.QPS = -1                                      // no client-side rate limit
@@ -132,6 +132,13 @@ func New(cfg Config) (*Controller, error) {
 	}
 	c.desired.Store(&desiredState{})
 	c.statuses.Store(&map[string]Status{})
+
+	// The API may call Manages before Run has started.
+	if err := c.managed.load(); errors.Is(err, statefile.ErrNewer) {
+		return nil, err
+	} else if err != nil {
+		cfg.Log.Warn("cannot read the list of managed releases; a release without a file may stay installed", "err", err)
+	}
 	return c, nil
 }
 
@@ -156,15 +163,8 @@ func (c *Controller) OnImagesImported() {
 	}
 }
 
-// Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil. It fails if its
-// state file was written by a newer release.
+// Run reconciles from the first Update until ctx is done, and then stops Helm and returns nil.
 func (c *Controller) Run(ctx context.Context) error {
-	if err := c.managed.load(); errors.Is(err, statefile.ErrNewer) {
-		return err
-	} else if err != nil {
-		c.cfg.Log.Warn("cannot read the list of managed releases; a release without a file may stay installed", "err", err)
-	}
-
 	c.cleanWorkDir.Do(c.removeWorkDir)
 	defer c.running.Wait()
 	var secrets, objects rungroup.Set[schema.GroupVersionResource]

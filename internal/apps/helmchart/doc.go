@@ -25,8 +25,8 @@
 // Secrets there. Three rules keep such a user from directing the node:
 //
 //   - The API labels each revision that a user other than an administrator writes; see package helmrecord.
-//     Neither the node nor its Helm sees such a revision, and it is deleted from a HelmChart's release.
-//   - The API lets only administrators change or delete the revisions of a HelmChart.
+//     Neither the node nor its Helm reads such a revision. Its release still owns objects in its namespace.
+//   - The API lets only administrators add, change or delete the revisions of a release that the node manages.
 //   - The node removes only the releases that its state file names.
 //
 // Digests of the node's own revisions would not do. They could not tell the owner's Helm commands from a
@@ -38,7 +38,7 @@
 //	spec.go, check.go        the documents
 //	goal.go, render.go       what the caller sets and reads; the objects of a version that is not applied
 //	revision.go, release.go  the record in the API, and the objects that it lists
-//	untrusted.go, managed.go revisions that the node ignores; releases that it may remove
+//	untrusted.go, managed.go revisions that the node does not read; releases that it manages
 //	plan.go                  the next step for a release, a pure function
 //	controller.go            the loop; reconcile.go, state.go: when to take a step; report.go
 //	queue.go, chartname.go   the steps that wait for other releases

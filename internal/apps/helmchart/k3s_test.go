@@ -86,7 +86,7 @@ func TestOwnerOfClaim(t *testing.T) {
 		"of a manifest":             {metav1.ObjectMeta{Labels: applied}, "the manifest directory"},
 		"of an operator":            {metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{Kind: "Cluster", Name: "db"}}}, "Cluster db"},
 	} {
-		got := ownerOf(&test.meta, name == "of a manifest", func(r types.NamespacedName) bool { return r.Name == "other" })
+		got := ownerOf(&test.meta, name == "of a manifest", name == "of another release")
 		if got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}

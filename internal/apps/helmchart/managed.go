@@ -21,7 +21,7 @@ type managedFile struct {
 }
 
 // managedReleases names the releases that have a document, or have had one and are not removed yet. The node
-// removes no other release, whatever its labels say. It is safe for concurrent use.
+// removes no other release, whatever its labels say, and only administrators may change these. It is safe for concurrent use.
 type managedReleases struct {
 	path string
 
@@ -88,6 +88,10 @@ func (m *managedReleases) save(tracked map[types.NamespacedName]*releaseState) e
 	m.saved = m.names.Clone()
 	return nil
 }
+
+// Manages reports whether a release has a document, or has had one and is still to be removed. It is true before
+// the first Helm command for the document changes the release. It is safe for concurrent use.
+func (c *Controller) Manages(release types.NamespacedName) bool { return c.managed.has(release) }
 
 // Remember adds a release, as NAMESPACE/NAME, that the caller knows to have had a document. It must be called
 // before the first Update, and is safe for concurrent use.

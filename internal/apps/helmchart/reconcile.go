@@ -142,10 +142,10 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	// Some releases are never removed, however long their documents are missing.
 	longAbsence := absence{mark: mark, mayReturn: false}
 	if planRemoval(op.history, longAbsence) == stepNone {
-		if !state.isRunning() {
-			r.managed.forget(op.release)
+		if state.isRunning() {
+			return nil
 		}
-		return nil
+		return r.abandon(ctx, op)
 	}
 
 	left := returnWindow - r.now.Sub(state.absentSince)
@@ -175,6 +175,21 @@ func (r *round) syncRemoval(ctx context.Context, op *operation) error {
 	// installed afresh, because a restore would bring the old objects back.
 	op.restorable = op.history.last().status == statusDeployed && !state.blockedByImmutable
 	r.startIfDue(ctx, op, state)
+	return nil
+}
+
+// abandon stops managing a release that stays without its document. Limited users may change it from now on, and
+// can thereby make an earlier revision the last trusted one. So no earlier revision may permit a removal either.
+func (r *round) abandon(ctx context.Context, op *operation) error {
+	for _, earlier := range op.history {
+		if earlier == op.history.last() || earlier.origin != originCreated || earlier.exempt {
+			continue
+		}
+		if err := r.patchRevision(ctx, op.release.Namespace, earlier, map[string]any{exemptLabel: "false"}, nil); err != nil {
+			return err
+		}
+	}
+	r.managed.forget(op.release)
 	return nil
 }
 

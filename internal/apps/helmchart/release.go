@@ -156,6 +156,12 @@ func (o *operation) contentOf(ctx context.Context, r revision) (content, error) 
 	if err := helmrecord.Decode(secret.Data["release"], &c); err != nil {
 		return content{}, fmt.Errorf("decode revision %d: %w", r.number, err)
 	}
+	// A limited user can record the results of tests, so they must not affect the node's decisions.
+	for i, h := range c.Hooks {
+		if helmrecord.IsTest(h.Events) {
+			c.Hooks[i].LastRun.Phase = ""
+		}
+	}
 	return c, nil
 }
 

@@ -23,7 +23,7 @@ import (
 // next revision, and drops the annotations whenever it rewrites the Secret.
 const (
 	// originLabel is originCreated or originAdopted.
-	originLabel = helmrecord.ChartLabel
+	originLabel = "holdfast.dev/chart"
 	// digestLabel identifies the documents and values that the revision was made from.
 	digestLabel = "holdfast.dev/chart-digest"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
@@ -142,7 +142,17 @@ func (h history) wasDeployed() bool {
 
 // histories returns the history of every release in a namespace, or in all, without untrusted revisions.
 func (c *Controller) histories(ctx context.Context, namespace string) (map[types.NamespacedName]history, error) {
-	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: helmrecord.TrustedSelector})
+	return c.selectHistories(ctx, namespace, helmrecord.TrustedSelector)
+}
+
+// canOwn reports whether a release is installed, and can own objects in a namespace. The release may be untrusted.
+func (c *Controller) canOwn(ctx context.Context, release types.NamespacedName, namespace string) (bool, error) {
+	histories, err := c.selectHistories(ctx, release.Namespace, helmrecord.OwnerSelector(release, namespace))
+	return histories[release].isInstalled(), err
+}
+
+func (c *Controller) selectHistories(ctx context.Context, namespace, selector string) (map[types.NamespacedName]history, error) {
+	list, err := c.secrets.Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 	if err != nil {
 		return nil, fmt.Errorf("list Helm releases: %w", err)
 	}

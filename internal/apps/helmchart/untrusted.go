@@ -19,11 +19,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 )
 
-// A revision is untrusted if a user other than an administrator has written it. [Controller.histories] and
-// [operation.contentOf] hide such revisions from the node, and the guard hides them from the node's Helm.
-
-// createAttempts limits how often Helm's new revision displaces an untrusted Secret of the same name.
-const createAttempts = 5
+// A revision is untrusted if a user other than an administrator has written it. The API rejects such a revision for
+// a release that [Controller.Manages], so those of a HelmChart's release are older than the HelmChart.
+// [Controller.histories] and [operation.contentOf] hide them from the node, and the guard hides them from the
+// node's Helm. They are deleted only when the node stores a revision of its own, so a HelmChart that cannot be
+// installed costs the user no history.
 
 // deleteUntrusted deletes the untrusted revisions of the releases that have a document, once the node has installed
 // or adopted them. Such revisions would mislead or block the owner's own Helm commands.
@@ -102,16 +102,10 @@ func (g *guard) getRevision(req *http.Request, t target) (*http.Response, error)
 // createRevision forwards the creation of the command's revision. Helm cannot know that an untrusted Secret has
 // the same name, so that Secret is deleted.
 func (g *guard) createRevision(req *http.Request, body []byte) (*http.Response, error) {
-	for attempt := 1; ; attempt++ {
-		resp, err := g.sendRevision(req, body)
-		if err != nil || resp.StatusCode != http.StatusConflict || attempt == createAttempts {
-			return resp, err
-		}
-		resp.Body.Close()
-		if err := g.deleteIfUntrusted(req.Context(), g.deletion.Release.Namespace, g.revisionName()); err != nil {
-			return statusResponse(err)
-		}
+	if err := g.deleteIfUntrusted(req.Context(), g.deletion.Release.Namespace, g.revisionName()); err != nil {
+		return statusResponse(err)
 	}
+	return g.sendRevision(req, body)
 }
 
 // revisionName returns the name of the Secret of the revision that the command creates.

@@ -91,7 +91,6 @@ func newFixture(t *testing.T, stateDir string, revisions ...*corev1.Secret) *fix
 		Report:    func([]manifest.Problem, []health.Problem) {},
 	})
 	testkit.Must(t, err)
-	testkit.Must(t, f.managed.load())
 	t.Cleanup(f.running.Wait)
 
 	var secrets, metadata []runtime.Object
@@ -165,6 +164,74 @@ func TestOnlyManagedReleasesAreRemoved(t *testing.T) {
 				t.Errorf("got step %q, want none", got)
 			}
 		})
+	}
+}
+
+func TestReleaseThatStaysIsLeftToItsUsers(t *testing.T) {
+	dir := t.TempDir()
+	revisions := []*corev1.Secret{
+		storedRevision(t, "shop", 1, statusSuperseded, ownLabels),
+		storedRevision(t, "shop", 2, statusDeployed, labels.Set{originLabel: originCreated, exemptLabel: "false"}),
+	}
+	// The API needs the result after a restart too, before the first reconcile.
+	first := newFixture(t, dir, revisions...)
+	first.reconcile(t, true)
+	f := newFixture(t, dir, revisions...)
+	if !first.Manages(shop) || !f.Manages(shop) {
+		t.Fatal("a release with a document is not managed")
+	}
+
+	f.reconcile(t, false)
+	if f.Manages(shop) {
+		t.Error("the release is managed after the removal of its document")
+	}
+
+	// A user's upgrade takes the last revision out of the trusted history, and each start remembers the release.
+	testkit.Must(t, f.secrets.Namespace(shop.Namespace).Delete(t.Context(), revisions[1].Name, metav1.DeleteOptions{}))
+	f.Remember(shop.String())
+	if got := f.reconcile(t, false); got != stepNone {
+		t.Errorf("got step %q, want none", got)
+	}
+}
+
+func TestUntrustedReleaseOwnsOnlyInItsNamespace(t *testing.T) {
+	f := newFixture(t, t.TempDir(),
+		storedRevision(t, "owners", 1, statusDeployed, nil),
+		storedRevision(t, "users", 1, statusDeployed, forgedLabels),
+		storedRevision(t, "removed", 1, statusSuperseded, nil), storedRevision(t, "removed", 2, statusUninstalled, forgedLabels))
+	for _, c := range []struct {
+		release, namespace string
+		want               bool
+	}{
+		{"owners", shop.Namespace, true},
+		{"owners", "other", true},
+		{"owners", "", true},
+		{"users", shop.Namespace, true},
+		{"users", "other", false},
+		{"users", "", false},
+		{"removed", shop.Namespace, false},
+		{"absent", shop.Namespace, false},
+	} {
+		got, err := f.canOwn(t.Context(), types.NamespacedName{Namespace: shop.Namespace, Name: c.release}, c.namespace)
+		if got != c.want || err != nil {
+			t.Errorf("release %s in namespace %q: got %t, %v, want %t", c.release, c.namespace, got, err, c.want)
+		}
+	}
+}
+
+func TestResultsOfTestsAreIgnored(t *testing.T) {
+	test := hook{Kind: "Pod", Name: "check", Events: []string{"test"}}
+	test.LastRun.Phase = "Failed"
+	secret := storedRevision(t, "shop", 1, statusDeployed, ownLabels)
+	var err error
+	secret.Data["release"], err = helmrecord.Encode(content{Hooks: []hook{test}})
+	testkit.Must(t, err)
+
+	op := newFixture(t, t.TempDir(), secret).operation(t)
+	c, err := op.contentOf(t.Context(), op.history.last())
+	testkit.Must(t, err)
+	if got := c.startedHook(); got != "" {
+		t.Errorf("%s counts as started", got)
 	}
 }
 

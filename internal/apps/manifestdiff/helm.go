@@ -17,7 +17,7 @@ func helmEffect(action Action, before, after manifest.Document) string {
 	case before.Key.Kind == "HelmChartConfig" || after.Key.Kind == "HelmChartConfig":
 		return "the release of its HelmChart is upgraded"
 	case action == Add:
-		return fmt.Sprintf("release %s is installed, or upgraded if it exists", helmchart.Release(after))
+		return fmt.Sprintf("release %s is installed; an existing one is upgraded, or replaced if a limited user has written it", helmchart.Release(after))
 	case action == Remove && applier.Exempt(before.Meta()):
 		return fmt.Sprintf("release %s is retained, because it has the annotation %s", helmchart.Release(before), applier.PruneAnnotation)
 	case action == Remove:

@@ -1,5 +1,8 @@
 // Package helmrecord describes the Secrets in which Helm stores the revisions of a release: their names, their
 // encoding, and the labels by which a standalone node tells who has written them.
+//
+// A revision that a limited user has written is untrusted. The node never acts on its content, but its release
+// exists, and owns objects in its own namespace; see [OwnerSelector].
 package helmrecord
 
 import (
@@ -13,6 +16,7 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 const (
@@ -23,8 +27,6 @@ const (
 	// TrustedSelector selects the revisions that only administrators have written.
 	TrustedSelector = Selector + ",!" + UntrustedLabel
 
-	// ChartLabel is on the revisions of a release that a HelmChart manages.
-	ChartLabel = "holdfast.dev/chart"
 	// UntrustedLabel is on each revision that a user other than an administrator has written. The embedded API
 	// sets it, to the number of the revision.
 	UntrustedLabel = "holdfast.dev/untrusted-revision"
@@ -48,20 +50,40 @@ func IsUntrusted(secret metav1.Object) bool {
 	return ok
 }
 
-// IsManaged reports whether a Secret is a trusted revision of a HelmChart's release.
-func IsManaged(secret metav1.Object) bool {
-	return IsRevision(secret) && !IsUntrusted(secret) && secret.GetLabels()[ChartLabel] != ""
+// OwnerSelector selects the revisions by which a release can own an object in a namespace, which is "" for a
+// cluster-scoped object. An untrusted revision counts only where its writer may write: in the release's namespace.
+func OwnerSelector(release types.NamespacedName, namespace string) string {
+	if namespace == release.Namespace {
+		return Selector + ",name=" + release.Name
+	}
+	return TrustedSelector + ",name=" + release.Name
+}
+
+// ReleaseNames returns the releases in whose history Helm may find a Secret. Unless Helm has written the Secret,
+// its labels and its name can disagree.
+func ReleaseNames(secret metav1.Object) []string {
+	var names []string
+	if labels := secret.GetLabels(); labels["owner"] == "helm" {
+		names = append(names, labels["name"])
+	}
+	key, hasPrefix := strings.CutPrefix(secret.GetName(), NamePrefix)
+	if i := strings.LastIndex(key, ".v"); hasPrefix && i >= 0 {
+		names = append(names, key[:i])
+	}
+	return names
 }
 
 // Decode decodes the key "release" of a revision's Secret, which is JSON, compressed with gzip, in base64.
 // Numbers lose no digits.
-func Decode(data []byte, into any) error {
+func Decode(data []byte, into any) error { return decode(data, into, maxSize) }
+
+func decode(data []byte, into any, limit int64) error {
 	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
 	if err != nil {
 		return err
 	}
 
-	limited := &io.LimitedReader{R: text, N: maxSize}
+	limited := &io.LimitedReader{R: text, N: limit}
 	decoder := json.NewDecoder(limited)
 	decoder.UseNumber()
 	err = decoder.Decode(into)

@@ -46,13 +46,12 @@ func TestConvert(t *testing.T) {
 	}
 }
 
-func TestForgedRevisionsAreOmitted(t *testing.T) {
+func TestUntrustedReleasesAreExported(t *testing.T) {
 	revision := func(name, release, label string) string {
 		return "apiVersion: v1, kind: Secret, type: " + helmSecretType + ", metadata: {name: " + name + ", namespace: shop, labels: {owner: helm, name: " + release + ", " + label + ": x}}"
 	}
 	plan := planOf(t, sourceOf(t, documents(
-		revision("forged", "web", helmrecord.UntrustedLabel),
-		revision("owners", "web", helmrecord.ChartLabel),
+		revision("owners", "web", "holdfast.dev/chart"),
 		revision("users", "other", helmrecord.UntrustedLabel),
 	)))
 	var names []string

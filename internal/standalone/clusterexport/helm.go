@@ -58,9 +58,3 @@ func withClientSideApply(stored []byte) ([]byte, error) {
 func releaseOf(secret *object) string {
 	return secret.GetNamespace() + "/" + secret.GetLabels()["name"]
 }
-
-// isForgedRevision reports whether a user other than an administrator has added a Secret to the history of a
-// HelmChart's release. The node ignores that revision, but the owner's Helm would act on it in the cluster.
-func (p *planner) isForgedRevision(secret *object) bool {
-	return helmrecord.IsUntrusted(secret) && p.managedReleases.Has(releaseOf(secret))
-}

@@ -29,8 +29,6 @@ func (p *planner) omits(obj *object) (bool, topic) {
 		return true, topicStorageClass
 	case (kind == kindPod || kind == kindJob) && obj.GetAnnotations()["helm.sh/hook"] != "":
 		return true, topic{}
-	case kind == kindSecret && p.isForgedRevision(obj):
-		return true, topic{}
 	case kind == kindPod && hasEnded(obj):
 		return true, topicEndedPod
 	case readsAsList(obj):

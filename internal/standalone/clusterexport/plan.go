@@ -29,7 +29,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -86,9 +85,7 @@ type planner struct {
 	byUID       map[types.UID]*object // the source's objects
 	byID        map[string]*object    // the same objects, by idOf
 	customKinds sets.Set[string]
-	// managedReleases are the Helm releases of HelmCharts, by releaseOf.
-	managedReleases sets.Set[string]
-	usesDemo        bool // a pod runs the bundled demo image
+	usesDemo    bool // a pod runs the bundled demo image
 }
 
 // NewPlan returns the export of a node whose host has the name nodeName in the cluster. It does not
@@ -112,15 +109,11 @@ func NewPlan(source Source, nodeName string) (*Plan, error) {
 		byUID:  map[types.UID]*object{},
 		byID:   map[string]*object{},
 
-		customKinds:     sets.New[string](),
-		managedReleases: sets.New[string](),
+		customKinds: sets.New[string](),
 	}
 	for _, obj := range source.Objects {
 		p.byUID[obj.GetUID()] = obj
 		p.byID[idOf(obj)] = obj
-		if kindOf(obj) == kindSecret && helmrecord.IsManaged(obj) {
-			p.managedReleases.Insert(releaseOf(obj))
-		}
 		if kindOf(obj) == kindCRD {
 			p.customKinds.Insert(field(obj, "spec", "names", "kind") + "." + field(obj, "spec", "group"))
 		}
