@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -63,7 +64,7 @@ type application struct {
 	revived []manifest.Key
 	// search and missing say which data an application lacks that is unconfirmed, or is paused and was down.
 	search  dataSearch
-	missing []datacheck.Gone
+	missing []datastate.Gone
 	// downDeadline is when the pods of DownWorkloads start unchecked. It is zero once their data has been checked.
 	downDeadline time.Time
 }
@@ -72,9 +73,7 @@ func newApplication(name string, record *revision.Record) *application {
 	if record.Mode == revision.Paused && len(record.StoppedWorkloads) == 0 {
 		record.PausedByOwner = true // 0.7.0 and earlier did not record that
 	}
-	if record.StoppedBoot != "" && record.StoppedBoot != datacheck.BootID() {
-		record.StoppedData = datacheck.AfterReboot(record.StoppedData)
-	}
+	record.NoteBoot(datacheck.BootID())
 	a := &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now(), downDeadline: time.Now()}
 	if a.run != stopped && !record.Incomplete { // otherwise no check of the data will come
 		a.downDeadline = time.Now().Add(downTimeout)

@@ -212,7 +212,7 @@ func (a *application) collectChecks() {
 	for _, k := range a.checks() {
 		if k.collect() {
 			if k.change == revision.Edited {
-				a.AwaitedVolumes = k.plan.awaited
+				a.Data = a.Data.Await(k.plan.awaited)
 			}
 			a.desired = nil // a Secret with values may have changed that only the new revision names
 			if k.passed || len(k.immutable()) > 0 {

@@ -141,7 +141,8 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		c.cfg.Log.Info("rolling back at the operator's request", "name", name, "revision", a.Active.Number, "to", p.to.Number)
 		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
-		a.onRolledBack(p.edit)
+		a.NoteRollback(p.edit)
+		a.onActivated()
 		// No pod may get the old images before the record names them. A full disk must not prevent a
 		// rollback, though, so the error is left to the next round, which saves again.
 		_ = c.save()

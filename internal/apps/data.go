@@ -5,68 +5,35 @@ import (
 	"slices"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/sets"
-
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
-	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // reviewInterval is how often the node checks whether data that an edit has left behind has changed.
 const reviewInterval = time.Minute
 
-// historyOf returns what the record of an application says about its data.
-func historyOf(name string, r *revision.Record) datacheck.History {
-	h := datacheck.History{Application: name, HasFailed: r.Phase == revision.Failed, Stopped: r.StoppedData, Down: r.DownWorkloads}
-	h.Visible, h.Emptied = visibleData(r), r.EmptiedData
-	h.NeverWorked = h.HasFailed && r.Fallback == nil
-	if r.Active != nil {
-		h.LeftBehind = r.Active.LeftBehind
+// reviewData ends the warnings and the moves that are over.
+func (c *Controller) reviewData(ctx context.Context, a *application) {
+	facts := c.facts(a)
+	a.ReviewData(facts, a.objects)
+	if !a.MayBeEdited(facts) {
+		a.waived = ""
 	}
-	return h
+	if len(a.Data.Emptied()) > 0 {
+		c.wakeAt(time.Now().Add(time.Hour))
+	}
+	c.reviewLeftBehind(ctx, a)
 }
 
-// onRolledBack is onActivated for a rollback. The volumes that it leaves will lack what the restored revision writes, so they
-// are unfinished copies again.
-func (a *application) onRolledBack(rollback rollout.Edit) {
-	all := slices.Concat(a.AwaitedVolumes, datacheck.Targets(rollout.Edit{Before: rollback.After, After: rollback.Before}))
-	a.AwaitedVolumes = sets.List(sets.New(all...))
-	a.keepStoppedData(rollback.After)
-	a.onActivated()
-}
-
-// reviewAwaitedVolumes ends a move once its edit has been applied. After a rollback or an undo the owner may make the
-// same move again, and the copy from the first attempt is then outdated.
-func (a *application) reviewAwaitedVolumes(f revision.Facts) {
-	f.Requested = revision.NoChange
-	if f.Source == "" || a.Change(f) == revision.Edited {
-		return
-	}
-	a.waived = ""
-	if len(a.AwaitedVolumes) > 0 && a.Active.Digest() == f.Source {
-		inUse := rollout.MountsOf(a.objects...)
-		a.AwaitedVolumes = slices.DeleteFunc(slices.Clone(a.AwaitedVolumes), func(volume poddata.Location) bool {
-			return slices.ContainsFunc(inUse, func(m poddata.Mount) bool { return m.Location != "" && m.Location.Overlaps(volume) })
-		})
-	}
-}
-
-// reviewLeftBehind forgets the data that was left behind long ago, or has been deleted.
+// reviewLeftBehind forgets the data that was left behind, and has been deleted since.
 func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 	if a.Active == nil || len(a.Active.LeftBehind) == 0 {
 		a.reviewAt = time.Time{}
 		return
 	}
-	if a.Phase == revision.Good {
-		a.AwaitedVolumes = a.Awaited() // which outlast the entries
-	}
-	// Running checks share the slice.
-	a.Active.LeftBehind = slices.DeleteFunc(slices.Clone(a.Active.LeftBehind), func(l datacheck.LeftBehind) bool {
-		return l.HasExpired(time.Now(), a.Phase == revision.Good, a.objects)
-	})
 
 	isDue := !a.reviewAt.IsZero() && !time.Now().Before(a.reviewAt)
 	if isDue || a.reviewAt.IsZero() {
@@ -106,17 +73,7 @@ func (a *application) leftBehindProblems() []health.Problem {
 			continue
 		}
 		at := a.placeOf(rollout.ObjectOf(l.Workload))
-		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(),
-			"if that is a mistake, save what the pods have written since, and undo the edit; "+
-				"otherwise nothing is needed, and this warning ends once the edit has worked for a day")
-		if l.Moved && l.Visible {
-			p.Hint = "check that the new volume has all files, also the dotfiles, which * does not match; " +
-				"this warning ends once the edit has worked for a day"
-		}
-		if l.Moved && slices.ContainsFunc(a.EmptiedData, func(emptied datacheck.LeftBehind) bool { return emptied.Data == l.Data }) {
-			p.Hint = "that directory has only what the pods have written since it was emptied; save that if you need it; " +
-				"this warning ends once the edit has worked for a day"
-		}
+		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(), l.Remedy(a.Data))
 		if at.Key != l.Workload && !helmchart.IsChart(at) {
 			p = a.withoutDocument(p)
 			p.File = "" // after a rename, the workload has been in none of the present files
@@ -126,6 +83,19 @@ func (a *application) leftBehindProblems() []health.Problem {
 			problems[i].Message += "; " + l.String()
 		} else {
 			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// emptiedProblems returns a warning for each emptied directory on which the application has started, and still runs.
+func (a *application) emptiedProblems() []health.Problem {
+	var problems []health.Problem
+	for _, data := range a.Data.Emptied() {
+		if _, isMounted := datastate.UserOf(a.objects, data); isMounted {
+			workload := a.Data[data].Emptied.Workload
+			message, remedy := datacheck.DescribeEmptied(workload, data)
+			problems = append(problems, a.placeOf(rollout.ObjectOf(workload)).Warning(health.DataLeftBehind, "", message, remedy))
 		}
 	}
 	return problems

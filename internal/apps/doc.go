@@ -5,6 +5,7 @@
 //	grouping                             sorts the documents into applications
 //	revision                             chooses the next step of each: the state machine and its store
 //	preflight, datacheck                 check a change: the one list of checks, and the rule for data
+//	datastate                            the state of each claim and directory; testdata/stories shows the rules
 //	pinning, rollout                     resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
 //	helmerror, secretfiles               keep secrets out of Helm's errors, and warn of files that expose them
@@ -24,7 +25,7 @@
 //	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: records after an upgrade
 //	plan.go         a change and its progress; check.go repeats attempt.go, which calls package preflight
 //	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
-//	data.go         edits that take data from a workload
+//	data.go         the warnings of data that a workload no longer has
 //	first.go        the checks of a first revision; downloads.go, imagetracker.go: who waits for which image
 //	publish.go      what is applied, frozen and retained; declarations.go: the workloads, for package writers
 //	ports.go        reserved ports, and changes that swap ports

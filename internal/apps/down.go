@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 )
 
 // Owners move data during "holdfast down" as they do during a stop, so both record where the workloads had data, and
-// the rules of stoppeddata.go apply to the next start. The difference is that a stop deletes the workloads. After
+// the same rules apply to the next start. The difference is that a stop deletes the workloads. After
 // "holdfast down" they still exist, so that the node can start them without a write. The kubelet therefore holds
 // their pods until the application is confirmed, and the node deletes a workload only if an edit moves its data.
 // A paused application applies no edit, so its pods wait only while their data is gone.
@@ -92,8 +92,8 @@ func RecordDown(ctx context.Context, stateDir string, parser *manifest.Parser) (
 func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
 	for _, key := range a.runningWorkloads() {
 		d, _ := rollout.Find(a.objects, key)
-		if data := stop.DataOf(ctx, d); len(data) > 0 {
-			addStoppedData(a.Record, data, stop.Visible(ctx, data))
+		if found := stop.DataOf(ctx, d); len(found) > 0 {
+			a.NoteStop(found, datacheck.BootID())
 			a.DownWorkloads = append(without(a.DownWorkloads, key), key)
 		}
 	}
@@ -136,46 +136,27 @@ func (c *Controller) confirmPaused(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.reviewDown()
 
-	// The objects of a chart may not be known yet. The data of the stopped workloads is checked at their start.
-	stopped := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool { return !slices.Contains(a.StoppedWorkloads, d.Key) })
-	running := rollout.Edit{Before: a.objects, After: stopped}.Removed()
-	isOfStopped := func(data poddata.Location) bool { return mounts(stopped, data) && !mounts(running, data) }
-	a.missing = slices.DeleteFunc(a.missingData(a.search.gone, c.facts(a)), func(g datacheck.Gone) bool { return isOfStopped(g.Data) })
-
-	a.noteMissed(a.missing)
-
-	isChecked := a.search.hasResult || len(a.StoppedData) == 0
-	if isChecked && len(a.missing) == 0 {
-		a.EmptiedData = a.withEmptied(a.search.gone, running)
-		a.DownWorkloads = nil
-		a.StoppedData = slices.DeleteFunc(slices.Clone(a.StoppedData), func(data poddata.Location) bool {
-			return mounts(running, data) && !mounts(stopped, data)
-		})
+	start := datastate.Start{Gone: a.search.gone, MayBeEdited: a.MayBeEdited(c.facts(a))}
+	for _, d := range a.objects {
+		if slices.Contains(a.StoppedWorkloads, d.Key) {
+			start.Stopped = append(start.Stopped, d)
+		} else {
+			start.Workloads = append(start.Workloads, d)
+		}
 	}
-}
 
-// guardedData returns a function that reports whether the kubelet would itself keep pods from starting without some
-// data, as it does for the directory of a claim or a disk that is not mounted. Its problem then names the true cause.
-// Only an application that was down has pods that could report this.
-func (c *Controller) guardedData(a *application) func(context.Context, poddata.Location) bool {
-	wasDown, objects := len(a.DownWorkloads) > 0, a.objects
-	return func(ctx context.Context, data poddata.Location) bool {
-		return wasDown && slices.ContainsFunc(rollout.MountsOf(objects...), func(m poddata.Mount) bool {
-			return m.Location == data && (m.Volume.HostPath == nil || c.cfg.CheckHostPath(ctx, m.Volume.HostPath.Path) != nil)
-		})
+	a.missing = a.Data.Missing(start)
+	a.noteMissed(a.missing)
+	if a.isDataChecked() && len(a.missing) == 0 {
+		a.Data = a.Data.Start(start, time.Now())
+		a.DownWorkloads = nil
 	}
 }
 
 // deleteMovedWorkloads deletes the workloads that were down, and whose data a checked edit moves. Their old pods
 // would otherwise start on the old location before their controllers replace them. It is safe for concurrent use.
 func (c *Controller) deleteMovedWorkloads(ctx context.Context, e rollout.Edit, h datacheck.History) error {
-	for _, key := range h.Down {
-		before, _ := rollout.Find(e.Before, key)
-		after, _ := rollout.Find(e.After, key)
-		isLeft := func(m poddata.Mount) bool { return m.WritesData() && !mounts([]manifest.Document{after}, m.Location) }
-		if !slices.ContainsFunc(rollout.MountsOf(before), isLeft) {
-			continue
-		}
+	for _, key := range h.MovedWhileDown(e) {
 		if err := c.cfg.Applier.Delete(ctx, key); err != nil {
 			return fmt.Errorf("replace a workload whose data has moved: %w", err)
 		}

@@ -138,8 +138,7 @@ func keysOf(docs []manifest.Document) []manifest.Key {
 
 // predictedHistory returns what the node knows from an application's record.
 func predictedHistory(app grouping.Application, record *revision.Record) datacheck.History {
-	h := historyOf(app.Name, record)
-	h.Awaited = record.Awaited()
+	h := record.DataHistory(app.Name)
 	// The digests of charts need the node's Secrets, so only the documents are compared.
 	h.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
 		return record.WasGood(&revision.Revision{Documents: app.Documents, Charts: r.Charts})

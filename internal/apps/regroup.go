@@ -178,7 +178,7 @@ func (a *application) receive(d manifest.Document, from *application) {
 
 // isAtRest reports whether the application has no state that a moved document would lose or disturb.
 func (a *application) isAtRest() bool {
-	return !a.isSuspended() && len(a.StoppedData) == 0 && a.Fallback == nil && a.Rollback == nil
+	return !a.isSuspended() && !a.Data.IsWatching() && a.Fallback == nil && a.Rollback == nil
 }
 
 // has reports whether a document is in the applied revision, its fallback, or the revision that was rolled back.

@@ -230,6 +230,7 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	}
 	p := a.failureProblem(health.RolloutFailed, what+" does not work", a.Trial.Failure)
 	command := shellword.Remedyf("%q returns to the last good version", shellword.Command("holdfast rollback", a.name))
+	movedAway := a.Data.MovedFrom(a.Fallback.Documents, a.objects)
 	switch {
 	case a.IsRestarting():
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
@@ -239,9 +240,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		}
 	case a.Trial.FailedBefore():
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or update the image if that is the cause", obstacle)
-	case a.back == nil && a.movedFromFallback() != "": // which would hold a rollback and an undo
+	case a.back == nil && movedAway != "": // which would hold a rollback and an undo
 		p.Hint = shellword.Remedyf("it is not rolled back, because the last good version cannot be restored: its data has been moved out of %s; "+
-			"correct the file, and keep its present volumes", a.movedFromFallback())
+			"correct the file, and keep its present volumes", movedAway)
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {

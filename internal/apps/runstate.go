@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -77,7 +78,8 @@ func (a *application) setRun(next runState) {
 		a.DownWorkloads = nil
 	}
 	if next == following {
-		a.StoppedData, a.VisibleData, a.MissedData, a.StoppedBoot = nil, nil, nil, ""
+		a.Data = a.Data.Release()
+		a.StoppedBoot = ""
 		a.observeSoon()
 	}
 }
@@ -140,11 +142,12 @@ func (c *Controller) enter(a *application, next runState, update func(*revision.
 func (c *Controller) confirm(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.reviewDown()
-	a.missing = a.missingData(a.search.gone, c.facts(a))
+	start := datastate.Start{Workloads: a.objects, Gone: a.search.gone, MayBeEdited: a.MayBeEdited(c.facts(a))}
+	a.missing = a.Data.Missing(start)
 	next := a.confirmedState()
 	switch next {
 	case following:
-		a.EmptiedData = a.withEmptied(a.search.gone, a.objects)
+		a.Data = a.Data.Start(start, time.Now())
 	case awaitingData:
 		a.noteMissed(a.missing)
 	default:
@@ -155,7 +158,7 @@ func (c *Controller) confirm(ctx context.Context, a *application) {
 // confirmedState returns the next state of an unconfirmed application.
 func (a *application) confirmedState() runState {
 	switch {
-	case a.mayChangeSoon(), len(a.StoppedData) > 0 && !a.search.hasResult:
+	case a.mayChangeSoon(), !a.isDataChecked():
 		return confirming
 	case len(a.missing) > 0:
 		return awaitingData

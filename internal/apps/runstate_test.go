@@ -6,6 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -13,7 +14,7 @@ import (
 
 func TestStateAfterAStart(t *testing.T) {
 	data := poddata.HostPath("/srv/db")
-	moved, erased := []datacheck.Gone{{Data: data}}, []datacheck.Gone{{Data: data, Erased: true}}
+	moved, erased := []datastate.Gone{{Data: data}}, []datastate.Gone{{Data: data, Erased: true}}
 	const unchanged, edited, invalid = "unchanged", "edited", ""
 	for name, tc := range map[string]struct {
 		search dataSearch
@@ -26,16 +27,16 @@ func TestStateAfterAStart(t *testing.T) {
 		"erased to start over":       {dataSearch{hasResult: true, gone: erased}, unchanged, following},
 		"emptied for a held edit":    {dataSearch{hasResult: true, gone: erased}, edited, awaitingData},
 		"emptied, and a syntax slip": {dataSearch{hasResult: true, gone: erased}, invalid, awaitingData},
-		"no longer mounted":          {dataSearch{hasResult: true, gone: []datacheck.Gone{{Data: poddata.HostPath("/old")}}}, unchanged, following},
+		"no longer mounted":          {dataSearch{hasResult: true, gone: []datastate.Gone{{Data: poddata.HostPath("/old")}}}, unchanged, following},
 	} {
 		a := running(t, "shop=Deployment/web@v1").apps["shop"]
-		a.StoppedData = []poddata.Location{data}
+		a.NoteStop(datastate.Found{data: {}}, "")
 		a.search = tc.search
 		facts := revision.Facts{Source: tc.files}
 		if tc.files == unchanged {
 			facts.Source = a.Active.Digest()
 		}
-		a.missing = a.missingData(a.search.gone, facts)
+		a.missing = a.Data.Missing(datastate.Start{Gone: a.search.gone, MayBeEdited: a.MayBeEdited(facts)})
 		if got := a.confirmedState(); got != tc.want {
 			t.Errorf("%s: got the state %d, want %d", name, got, tc.want)
 		}

@@ -28,9 +28,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	}
 	c.wakeAt(reviewAt)
 
-	c.reviewLeftBehind(ctx, a)
-	c.reviewEmptied(a)
-	a.reviewAwaitedVolumes(c.facts(a))
+	c.reviewData(ctx, a)
 	a.reviewRequest()
 	c.followDownloads(a)
 	for {
@@ -94,7 +92,8 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		log.Error("rolling back a revision", "revision", a.Active.Number, "to", a.Fallback.Number)
 		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
-		a.onRolledBack(a.back.plan.edit)
+		a.NoteRollback(a.back.plan.edit)
+		a.onActivated()
 	case revision.Finish:
 		a.Finish(facts.Now)
 	case revision.Forget:
@@ -191,12 +190,11 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		a.RejectImages(a.Active, &p.to)
 	}
 	c.noteReconfigurations(ctx, a, p)
-	a.noteMovedAway(a.forward.result.Data.MovedAway)
+	a.NoteEdit(p.edit, a.forward.result.Data)
 	a.Apply(&p.to, trial, time.Now())
 	if a.forward.change == revision.Edited {
 		a.noteRenamed()
 	}
-	a.keepStoppedData(p.edit.After)
 	a.passPlaces(p.edit)
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.

@@ -11,10 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
 var errStartedAgain = errors.New("another command has started it again")
@@ -88,15 +88,15 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	attempt := &stopAttempt{only: only, cancel: cancel, ended: make(chan struct{})}
 	a.setRun(stopping)
 	a.stop = attempt
-	name, objects := a.name, selected(slices.Concat(a.objects, cmp.Or(a.Fallback, a.Active).Documents))
+	name, active, good := a.name, selected(a.objects), selected(cmp.Or(a.Fallback, a.Active).Documents)
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(attempt.ended)
 		defer cancel(nil)
 
-		data, visible, err := c.stopWorkloads(ctx, objects)
+		found, err := c.stopWorkloads(ctx, active, good)
 		if err == nil {
-			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only, data, visible) })
+			err = c.call(ctx, func(context.Context) error { return c.finishStop(a, only, found) })
 		}
 		switch {
 		case err == nil:
@@ -110,7 +110,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 }
 
 // finishStop records that the workloads of a stop are gone, and where they have data.
-func (c *Controller) finishStop(a *application, only manifest.Key, data, visible []poddata.Location) error {
+func (c *Controller) finishStop(a *application, only manifest.Key, found datastate.Found) error {
 	isWhole := only == manifest.Key{}
 	a.revived = without(a.revived, only)
 	next := paused
@@ -126,10 +126,8 @@ func (c *Controller) finishStop(a *application, only manifest.Key, data, visible
 			r.StoppedWorkloads = append(without(r.StoppedWorkloads, only), only)
 			r.DownWorkloads = without(r.DownWorkloads, only)
 		}
-		// The stop includes the workloads of the fallback, whose data the active revision may not use.
-		data = slices.DeleteFunc(data, func(l poddata.Location) bool { return !mounts(a.objects, l) })
-		addStoppedData(r, data, visible)
-		r.EmptiedData = slices.DeleteFunc(slices.Clone(r.EmptiedData), func(l datacheck.LeftBehind) bool { return isWhole || l.Workload == only })
+		r.NoteStop(found, datacheck.BootID())
+		r.Data = r.Data.EndWarnings(func(w datastate.Warning) bool { return isWhole || w.Workload == only })
 	})
 }
 
@@ -165,17 +163,17 @@ func (a *application) collectStop() {
 	}
 }
 
-// stopWorkloads deletes the workloads among objects, and lets Jobs run to their end. A CronJob with a running
-// Job is suspended instead: its deletion would kill the Job, and its successor would not wait for an orphan.
-// It returns where the workloads have data, and where that has visible entries.
-func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Document) (data, visible []poddata.Location, _ error) {
+// stopWorkloads deletes the workloads among the objects of the active and of the last good revision, and lets Jobs run
+// to their end. A CronJob with a running Job is suspended instead: its deletion would kill the Job, and its successor
+// would not wait for an orphan. It returns where the workloads of the active revision have data.
+func (c *Controller) stopWorkloads(ctx context.Context, active, good []manifest.Document) (datastate.Found, error) {
 	stop, err := c.cfg.Checks.Data.PrepareStop(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	workloads := sets.New[manifest.Key]()
-	for _, d := range objects {
+	for _, d := range slices.Concat(active, good) {
 		if pod, _ := d.Pod(); pod != nil && !rollout.IsJob(d.Key) {
 			workloads.Insert(d.Key)
 		}
@@ -191,9 +189,8 @@ func (c *Controller) stopWorkloads(ctx context.Context, objects []manifest.Docum
 		})
 	}
 	if err := stops.Wait(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	// Some programs write their first file when they stop.
-	data = stop.DataOf(ctx, slices.DeleteFunc(slices.Clone(objects), func(d manifest.Document) bool { return !workloads.Has(d.Key) })...)
-	return data, stop.Visible(ctx, data), nil
+	return stop.DataOf(ctx, slices.DeleteFunc(active, func(d manifest.Document) bool { return !workloads.Has(d.Key) })...), nil
 }

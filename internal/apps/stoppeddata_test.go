@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -126,8 +127,10 @@ func TestStartOnAnEmptiedDirectoryWarns(t *testing.T) {
 func TestWaitForAnEditIsNoHoldForData(t *testing.T) {
 	a := running(t, "shop=Deployment/web@v1").apps["shop"]
 	a.forward = &check{isDownloading: true, running: make(chan attempt)}
-	a.noteMissed([]datacheck.Gone{{Data: poddata.Claim("default", "db"), Erased: true}})
-	if len(a.MissedData) > 0 {
+	claim := poddata.Claim("default", "db")
+	a.NoteStop(datastate.Found{claim: {}}, "")
+	a.noteMissed([]datastate.Gone{{Data: claim, Erased: true}})
+	if a.Data[claim].State != datastate.Stopped {
 		t.Error("an owner who starts over with a new image is held after its download")
 	}
 }
@@ -160,16 +163,6 @@ func TestDotfilesDoNotHideAMove(t *testing.T) {
 			n.whileDown("true")
 		}
 	})
-}
-
-func TestSecondStopKeepsMissedData(t *testing.T) {
-	data, r := []poddata.Location{poddata.HostPath("/srv/db")}, &revision.Record{}
-	addStoppedData(r, data, data)
-	r.MissedData = data
-	addStoppedData(r, data, nil)
-	if len(r.MissedData) != 1 || len(visibleData(r)) != 1 {
-		t.Errorf("got %+v, want the data still missed", r)
-	}
 }
 
 func TestEditAfterAStartOnAnEmptiedDirectoryIsAMove(t *testing.T) {

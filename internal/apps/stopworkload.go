@@ -7,7 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -29,7 +29,7 @@ func (c *Controller) StopWorkload(ctx context.Context, name string, workload hea
 // StartWorkload undoes the stop of one workload. With the last of the stopped workloads it is Start, unless the
 // owner has paused the application.
 func (c *Controller) StartWorkload(ctx context.Context, name string, workload health.Object) error {
-	return c.withGoneData(ctx, name, func(ctx context.Context, a *application, gone []datacheck.Gone) error {
+	return c.withGoneData(ctx, name, func(ctx context.Context, a *application, gone []datastate.Gone) error {
 		key, err := a.stoppable(workload)
 		if err != nil {
 			return err

@@ -11,11 +11,10 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -91,7 +90,7 @@ func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 		if err := c.start(ctx, a); err != nil {
 			return err
 		}
-		a.StoppedData = nil
+		a.Data = a.Data.Release()
 		a.waived = source
 		if a.forward != nil && a.forward.change == revision.Edited {
 			drop(&a.forward)
@@ -119,7 +118,7 @@ func (c *Controller) start(ctx context.Context, a *application) error {
 // StartPaused undoes the Stop of a paused application. It creates the workloads of the active revision, and applies
 // no pending change. After a crash the application is paused, but may lack workloads until it is resumed.
 func (c *Controller) StartPaused(ctx context.Context, name string) error {
-	return c.withGoneData(ctx, name, func(_ context.Context, a *application, gone []datacheck.Gone) error {
+	return c.withGoneData(ctx, name, func(_ context.Context, a *application, gone []datastate.Gone) error {
 		a.cancelStop()
 		workloads := slices.DeleteFunc(slices.Clone(a.objects), func(d manifest.Document) bool {
 			return !rollout.IsWorkload(d.Key) || slices.Contains(a.StoppedWorkloads, d.Key)
@@ -130,19 +129,18 @@ func (c *Controller) StartPaused(ctx context.Context, name string) error {
 
 // beginRevival starts some workloads, unless their data is gone. The application is paused, and the workloads
 // stayStopped remain stopped.
-func (c *Controller) beginRevival(a *application, workloads []manifest.Document, stayStopped []manifest.Key, gone []datacheck.Gone) error {
-	missing := slices.DeleteFunc(a.missingData(gone, c.facts(a)), func(g datacheck.Gone) bool { return !mounts(workloads, g.Data) })
-	if len(missing) > 0 {
+func (c *Controller) beginRevival(a *application, workloads []manifest.Document, stayStopped []manifest.Key, gone []datastate.Gone) error {
+	start := datastate.Start{Workloads: workloads, Gone: datastate.Concerning(workloads, gone), MayBeEdited: a.MayBeEdited(c.facts(a))}
+	if missing := a.Data.Missing(start); len(missing) > 0 {
 		a.noteMissed(missing)
-		message, remedy := a.describeMissing(missing)
+		message, remedy := a.DataHistory(a.name).DescribeMissing(missing)
 		return fmt.Errorf("nothing is started, because %s; start the whole application to apply its edits; %s", message, remedy)
 	}
 
 	err := c.enter(a, reviving, func(r *revision.Record) {
 		r.StoppedWorkloads = stayStopped
-		r.EmptiedData = a.withEmptied(gone, workloads)
 		r.PausedByOwner = r.PausedByOwner || len(stayStopped) == 0
-		r.StoppedData = slices.DeleteFunc(slices.Clone(r.StoppedData), func(data poddata.Location) bool { return mounts(workloads, data) })
+		r.Data = r.Data.Start(start, time.Now())
 	})
 	if err != nil {
 		return err

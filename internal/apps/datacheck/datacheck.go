@@ -9,7 +9,7 @@
 // # Example
 //
 // PostgreSQL has its files in the claim db. The owner edits the Deployment to mount the directory /srv/db instead. The
-// columns on the right are the fields of [History] after each step, which the application's record stores.
+// columns on the right are what the application's record has after each step; see [History] and package datastate.
 //
 //	step                              result of the check      Awaited   Stopped   LeftBehind
 //	1. the owner edits the file       held: /srv/db is empty   /srv/db
@@ -44,6 +44,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -70,14 +71,9 @@ type History struct {
 	// Awaited are the volumes whose files do not count as the program's data until a copy has been finished. Such a
 	// volume was empty when the edit was first checked, or the program has since left it in a move or a rollback.
 	Awaited []poddata.Location
-	// Stopped are the volumes that had files when the application was stopped. If one is empty now and its replacement
-	// has files, the owner has moved them.
-	Stopped []poddata.Location
-	// Visible is the part of Stopped that had visible entries. Such a volume is empty if only dotfiles remain.
-	Visible []poddata.Location
-	// Emptied are the directories that were emptied during a stop, and on which the application has started since. If
-	// the replacement of one has files, the owner had moved them there.
-	Emptied []LeftBehind
+	// Table says which volumes had files at a stop, and which were emptied during a stop. If such a volume is empty and
+	// its replacement has files, the owner has moved them. The checks use Awaited in place of the table's marks.
+	Table datastate.Table
 	// Down are the workloads that have not run since "holdfast down". They exist, but write nothing.
 	Down []manifest.Key
 	// LeftBehind are the volumes that recent edits have taken from a workload.
@@ -159,7 +155,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	if err != nil {
 		return Result{}, err
 	}
-	volumes.hadVisible = slices.Concat(e.Visible, visibleAmong(e.LeftBehind))
+	volumes.hadVisible = slices.Concat(e.Table.Visible(), visibleAmong(e.LeftBehind))
 
 	isSame := func(a, b poddata.Location) bool { return volumes.isSame(ctx, a, b) }
 	found := Result{Awaited: e.Awaited}
@@ -326,10 +322,10 @@ func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bo
 	case s.isAwaited(e, l.target()):
 		// The copy has released the edit.
 		return !isLive, !isLive && s.compare(ctx, l.source(), l.target(), hasEveryWrite)
-	case slices.ContainsFunc(e.Emptied, func(emptied LeftBehind) bool { return emptied.Data == l.source() }):
+	case e.Table[l.source()].WasEmptied():
 		return true, false // the new volume has nothing of what the program has written since its start
 	case s.inspect(ctx, l.source()) == emptyDir:
-		isMoved = slices.Contains(e.Stopped, l.source())
+		isMoved = e.Table[l.source()].IsWatched()
 	default:
 		isMoved = s.compare(ctx, l.source(), l.target(), hasEveryFile)
 	}
@@ -340,7 +336,7 @@ func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bo
 func (s *volumeView) isVacated(ctx context.Context, e change, l loss) bool {
 	volume := l.from.mountAt(l.path).Location
 	found := s.inspect(ctx, volume)
-	return found == absent || (found == emptyDir && slices.Contains(e.Stopped, volume))
+	return found == absent || (found == emptyDir && e.Table[volume].IsWatched())
 }
 
 // isAwaited reports whether a location is in one of [History.Awaited], under any name.

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -365,12 +366,12 @@ func TestGone(t *testing.T) {
 
 	n.shell("mv moved elsewhere; rm emptied/table; rmdir unused")
 	testkit.Must(t, n.checker.Cluster.Client.CoreV1().PersistentVolumeClaims("default").Delete(t.Context(), "deleted", metav1.DeleteOptions{}))
-	got, err := n.checker.Gone(t.Context(), stored)
+	got, err := n.checker.Gone(t.Context(), datastate.Table{}.Stop(stored))
 	testkit.Must(t, err)
-	want := []Gone{
-		{Data: poddata.HostPath(n.host + "/moved")},
-		{Data: poddata.HostPath(n.host + "/emptied"), Erased: true},
+	want := []datastate.Gone{
 		{Data: poddata.Claim("default", "deleted"), Erased: true},
+		{Data: poddata.HostPath(n.host + "/emptied"), Erased: true},
+		{Data: poddata.HostPath(n.host + "/moved")},
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("data that is gone (-got +want):\n%s", diff)
@@ -514,7 +515,7 @@ func TestUndo(t *testing.T) {
 			start := func() { testkit.Must(t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(n.applied[0].Object)) }
 			var history History
 			if tc.hadFiles {
-				history.Stopped = []poddata.Location{poddata.HostPath(n.host + "/old")}
+				history.Table = stoppedWith(poddata.HostPath(n.host + "/old"))
 			}
 			if tc.wasLive {
 				start()

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
@@ -17,11 +18,9 @@ import (
 // "mv old/* new" leaves dotfiles behind. A directory that had visible entries at a stop therefore counts as empty once
 // it has only dotfiles. In any other directory, such as a home directory, dotfiles are data.
 
-// Visible returns those results of [Stop.DataOf] that have visible entries. It may wait for a dead mount.
-func (s Stop) Visible(ctx context.Context, data []poddata.Location) []poddata.Location {
-	return filter(data, func(l poddata.Location) bool {
-		return s.volumes.inspect(ctx, l) == filledDir && !s.volumes.hasOnlyDotfiles(ctx, l)
-	})
+// contentsOf describes the files of a location at a stop.
+func (s *volumeView) contentsOf(ctx context.Context, l poddata.Location) datastate.Contents {
+	return datastate.Contents{Visible: s.inspect(ctx, l) == filledDir && !s.hasOnlyDotfiles(ctx, l)}
 }
 
 // visibleAmong returns the data of the entries that have [LeftBehind.Visible] set.

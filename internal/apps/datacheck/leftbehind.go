@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // LeftBehind is what a workload had at a path until an edit.
@@ -25,7 +27,7 @@ type LeftBehind struct {
 	Moved bool `json:"moved,omitempty"`
 	// Quiet is set if the entry needs no warning: the move has lost no write, or Data has no file.
 	Quiet bool `json:"quiet,omitempty"`
-	// Visible is set if Data was in [History.Visible], so that its dotfiles alone are not the data.
+	// Visible is set if Data had visible entries at a stop, so that its dotfiles alone are not the data.
 	Visible bool `json:"visible,omitempty"`
 }
 
@@ -35,6 +37,19 @@ func (l LeftBehind) String() string {
 		what = fmt.Sprintf("the key %q of %s", l.Key, l.Object)
 	}
 	return fmt.Sprintf("%s no longer has %s at %s", l.Workload, what, l.Path)
+}
+
+// Remedy returns the remedy of the entry's warning. It advises an undo only if the old volume still has the data.
+func (l LeftBehind) Remedy(table datastate.Table) shellword.Remedy {
+	const end = "this warning ends once the edit has worked for a day"
+	switch {
+	case l.Moved && table[l.Data].WasEmptied():
+		return "that directory has only what the pods have written since it was emptied; save that if you need it; " + end
+	case l.Moved && l.Visible:
+		return "check that the new volume has all files, also the dotfiles, which * does not match; " + end
+	default:
+		return "if that is a mistake, save what the pods have written since, and undo the edit; otherwise nothing is needed, and " + end
+	}
 }
 
 // HasExpired reports whether the edit was evidently meant: the application is good a day later, or a week has passed.
@@ -51,7 +66,7 @@ func (e change) leftBehind(moves []move, isSame func(a, b poddata.Location) bool
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
 	for _, m := range moves {
 		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now(), Moved: m.isMoved, Quiet: m.isQuiet}
-		l.Visible = slices.Contains(e.Visible, l.Data)
+		l.Visible = e.Table[l.Data].Contents.Visible
 		// A removed container, such as a worker, leaves nothing behind if another has the data.
 		isInUse := len(m.to) == 0 && isMounted(e.After, l.Data)
 		if i := slices.IndexFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }); i >= 0 {

@@ -3,10 +3,14 @@ package datacheck
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
@@ -34,7 +38,8 @@ func StopWithoutAPI() Stop {
 }
 
 // DataOf returns where stopped workloads have data. It may wait for a dead mount.
-func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) (data []poddata.Location) {
+func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) datastate.Found {
+	data := datastate.Found{}
 	for _, d := range workloads {
 		for _, m := range rollout.MountsOf(d) {
 			if !m.WritesData() || !s.volumes.isBound(m.Location) {
@@ -44,32 +49,16 @@ func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) (data 
 			found := s.volumes.inspect(ctx, m.Location)
 			hasData := !found.isEmpty() || (found == absent && s.Before.HasReadyPod(d.Key))
 			if hasData && !s.volumes.checker.isInMemory(ctx, m.Location) {
-				data = append(data, m.Location)
+				data[m.Location] = s.volumes.contentsOf(ctx, m.Location)
 			}
 		}
 	}
 	return data
 }
 
-// Gone is data that is no longer at its location.
-type Gone struct {
-	Data poddata.Location
-	// Erased is set for a directory that is empty, or a claim that has been deleted. Otherwise the path does not exist.
-	Erased bool
-	// Guarded is for the caller to set, if the kubelet would report the absence itself and start no pod.
-	Guarded bool
-}
-
-func (g Gone) String() string {
-	if g.Erased {
-		return fmt.Sprint(g.Data, " has been emptied or deleted")
-	}
-	return fmt.Sprint(g.Data, " no longer exists")
-}
-
-// Gone returns those results of [Stop.DataOf] that have no data any more. visible is the result of [Stop.Visible].
-// Gone may wait for a dead mount.
-func (c *Checker) Gone(ctx context.Context, data []poddata.Location, visible ...poddata.Location) ([]Gone, error) {
+// Gone returns the watched locations that have no data any more. It may wait for a dead mount.
+func (c *Checker) Gone(ctx context.Context, table datastate.Table) ([]datastate.Gone, error) {
+	data := table.Watched()
 	if len(data) == 0 {
 		return nil, nil
 	}
@@ -77,19 +66,63 @@ func (c *Checker) Gone(ctx context.Context, data []poddata.Location, visible ...
 	if err != nil {
 		return nil, err
 	}
-	volumes.hadVisible = visible
+	volumes.hadVisible = table.Visible()
 
-	var gone []Gone
+	var gone []datastate.Gone
 	for _, l := range data {
 		// The record may be of a release that took more paths for data, or made without knowing the root directory.
 		if name, isOnHost := l.HostPath(); isOnHost && !pathclass.OnNode(name, c.RootDir).IsData() {
 			continue
 		}
 		if !volumes.isBound(l) {
-			gone = append(gone, Gone{Data: l, Erased: true})
+			gone = append(gone, datastate.Gone{Data: l, Erased: true})
 		} else if found := volumes.inspect(ctx, l); found.isEmpty() {
-			gone = append(gone, Gone{Data: l, Erased: found == emptyDir})
+			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir})
 		}
 	}
 	return gone, nil
+}
+
+// MarkGuarded sets [datastate.Gone.Guarded] for the data without which the kubelet would not start the existing pods of
+// some workloads: the directory of a claim, and a path that checkHostPath rejects.
+func MarkGuarded(ctx context.Context, gone []datastate.Gone, workloads []manifest.Document, checkHostPath func(context.Context, string) error) {
+	mounts := rollout.MountsOf(workloads...)
+	for i, g := range gone {
+		gone[i].Guarded = slices.ContainsFunc(mounts, func(m poddata.Mount) bool {
+			return m.Location == g.Data && (m.Volume.HostPath == nil || checkHostPath(ctx, m.Volume.HostPath.Path) != nil)
+		})
+	}
+}
+
+// MovedWhileDown returns those of [History.Down] whose data an edit moves.
+func (h History) MovedWhileDown(e rollout.Edit) []manifest.Key {
+	return filter(h.Down, func(key manifest.Key) bool {
+		before, _ := rollout.Find(e.Before, key)
+		after, _ := rollout.Find(e.After, key)
+		kept := rollout.MountsOf(after)
+		return slices.ContainsFunc(rollout.MountsOf(before), func(m poddata.Mount) bool {
+			return m.WritesData() && !slices.ContainsFunc(kept, func(k poddata.Mount) bool { return k.Location == m.Location })
+		})
+	})
+}
+
+// DescribeMissing returns the message and the remedy for the result of [datastate.Table.Missing].
+func (h History) DescribeMissing(missing []datastate.Gone) (message string, remedy shellword.Remedy) {
+	var facts []string
+	for _, g := range missing {
+		facts = append(facts, g.String())
+	}
+	since := "since the stop, "
+	if len(h.Down) > 0 {
+		since = "since the node was stopped, "
+	}
+	return since + strings.Join(facts, ", and "),
+		"correct the files so that they name the data's new location, or move the data back; " + WithoutDataRemedy(h.Application)
+}
+
+// DescribeEmptied returns the message and the remedy for a start on an emptied directory.
+func DescribeEmptied(workload manifest.Key, data poddata.Location) (message string, remedy shellword.Remedy) {
+	return fmt.Sprintf("%s has started on %s, which was emptied while it was stopped", workload, data),
+		"if you have moved the data, save what the pods have written since, and correct the files so that they name its new location; " +
+			"otherwise nothing is needed, and this warning ends once the application has worked for a day"
 }

@@ -2,16 +2,28 @@ package datacheck
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
+
+// stoppedWith returns the table of an application that had data at some locations.
+func stoppedWith(locations ...poddata.Location) datastate.Table {
+	table := datastate.Table{}
+	for _, l := range locations {
+		table[l] = datastate.Entry{State: datastate.Stopped}
+	}
+	return table
+}
 
 func TestStopRecordsNoDataInMemory(t *testing.T) {
 	var stat unix.Statfs_t
@@ -21,7 +33,7 @@ func TestStopRecordsNoDataInMemory(t *testing.T) {
 	}
 	n := newDataNode(t, runs("app", "app", "/a=host:disk", "/b=host:memory"))
 	n.shell("rm -r memory; ln -s /dev memory")
-	got := StopWithoutAPI().DataOf(t.Context(), n.applied...)
+	got := slices.Sorted(maps.Keys(StopWithoutAPI().DataOf(t.Context(), n.applied...)))
 	if diff := cmp.Diff(got, []poddata.Location{poddata.HostPath(n.host + "/disk")}); diff != "" {
 		t.Errorf("recorded data (-got +want):\n%s", diff)
 	}
@@ -30,7 +42,7 @@ func TestStopRecordsNoDataInMemory(t *testing.T) {
 func TestAfterReboot(t *testing.T) {
 	kept := []poddata.Location{poddata.HostPath("/srv/tmp"), poddata.HostPath("/tmpdata"), poddata.Claim("default", "tmp")}
 	all := append([]poddata.Location{poddata.HostPath("/tmp"), poddata.HostPath("/tmp/transcode"), poddata.HostPath("/var/tmp/cache")}, kept...)
-	if diff := cmp.Diff(AfterReboot(all), kept); diff != "" {
+	if diff := cmp.Diff(slices.DeleteFunc(all, IsTemporary), kept); diff != "" {
 		t.Errorf("data after a reboot (-got +want):\n%s", diff)
 	}
 }
@@ -38,7 +50,7 @@ func TestAfterReboot(t *testing.T) {
 func TestTypoAfterTheFilesWereMoved(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/data=host:old"))
 	n.shell("mkdir new; mv old/* new")
-	found := n.check(History{Stopped: []poddata.Location{poddata.HostPath(n.host + "/old")}}, runs("app", "app", "/data=host:nwe"))
+	found := n.check(History{Table: stoppedWith(poddata.HostPath(n.host + "/old"))}, runs("app", "app", "/data=host:nwe"))
 	if got, want := n.outcome(found), "and its former hostPath /HOST/old has been emptied"; !strings.Contains(got, want) {
 		t.Fatalf("got %q, want %q", got, want)
 	}
@@ -53,13 +65,11 @@ func TestDotfilesThatAMoveLeaves(t *testing.T) {
 	onOld, onNew := runs("app", "app", "/data=host:old", "/home=host:home"), runs("app", "app", "/data=host:new", "/home=host:home")
 	n := newDataNode(t, onOld)
 	n.shell("touch old/.gitkeep; mv home/table home/.profile")
-	stop := StopWithoutAPI()
-	h := History{Stopped: stop.DataOf(t.Context(), n.applied...)}
-	h.Visible = stop.Visible(t.Context(), h.Stopped)
+	h := History{Table: datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...))}
 	n.shell("mkdir new; mv old/* new")
 
-	gone, err := n.checker.Gone(t.Context(), h.Stopped, h.Visible...)
-	if want := []Gone{{Data: poddata.HostPath(n.host + "/old"), Erased: true}}; err != nil || !cmp.Equal(gone, want) {
+	gone, err := n.checker.Gone(t.Context(), h.Table)
+	if want := []datastate.Gone{{Data: poddata.HostPath(n.host + "/old"), Erased: true}}; err != nil || !cmp.Equal(gone, want) {
 		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
 	}
 	if !n.check(h, strings.Replace(onNew, "/new", "/nwe", 1)).Vacated {
@@ -82,8 +92,8 @@ func TestOnlyDataCanBeGone(t *testing.T) {
 	n.checker.RootDir = n.host + "/node"
 	data := poddata.HostPath(n.host + "/absent")
 	recorded := []poddata.Location{poddata.HostPath("/var/lib/kubelet/plugins/absent"), poddata.HostPath(n.host + "/node/kubelet/plugins"), data}
-	gone, err := n.checker.Gone(t.Context(), recorded)
-	if want := []Gone{{Data: data}}; err != nil || !cmp.Equal(gone, want) {
+	gone, err := n.checker.Gone(t.Context(), stoppedWith(recorded...))
+	if want := []datastate.Gone{{Data: data}}; err != nil || !cmp.Equal(gone, want) {
 		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
 	}
 }

@@ -25,10 +25,8 @@ func BootID() string {
 	return strings.TrimSpace(string(id))
 }
 
-// AfterReboot returns those results of [Stop.DataOf] that must have survived a reboot.
-func AfterReboot(data []poddata.Location) []poddata.Location {
-	return filter(data, func(l poddata.Location) bool { return tempDirOf(l) == "" })
-}
+// IsTemporary reports whether a reboot may erase a result of [Stop.DataOf].
+func IsTemporary(l poddata.Location) bool { return tempDirOf(l) != "" }
 
 // tempDirOf returns the host's directory for temporary files that contains a location, or "".
 func tempDirOf(l poddata.Location) string {

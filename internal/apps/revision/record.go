@@ -40,10 +40,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -75,7 +74,7 @@ const (
 )
 
 // A Record is all that the node remembers of an application. The package's example shows the fields of the first
-// group. The example of package datacheck, a database that moves from a claim to a directory, shows those for data.
+// group. Package datastate explains those for data.
 type Record struct {
 	// Phase is the state of Active: Good, OnTrial, Failed or RollingBack.
 	Phase State `json:"phase"`
@@ -118,27 +117,13 @@ type Record struct {
 
 	// The fields below protect data.
 
-	// StoppedData are the claims and directories that had files when the application was stopped, or the node was taken
-	// down. If the owner moves one away, the application does not start on the old path. The next start clears the list.
-	StoppedData []poddata.Location `json:"stoppedData,omitempty"`
-	// VisibleData is the part of StoppedData that had entries other than dotfiles. It may have outdated entries too.
-	VisibleData []poddata.Location `json:"visibleData,omitempty"`
-	// MovedAway are the volumes out of which the owner has moved the files for an edit since the last good revision.
-	MovedAway []poddata.Location `json:"movedAway,omitempty"`
-	// StoppedBoot is the host's boot ID at that time. After a reboot, the directories in /tmp and /var/tmp no longer count.
+	// Data has the state of the application's claims and directories. The [Store] saves it as [datastate.Stored].
+	Data datastate.Table `json:"-"`
+	// StoppedBoot is the host's boot ID at the last stop. After a reboot, the directories in /tmp and /var/tmp no longer count.
 	StoppedBoot string `json:"stoppedBoot,omitempty"`
-	// MissedData is the part of StoppedData for whose absence the application has been held. An empty volume there is no
-	// longer taken as the wish to start over, even if the owner undoes the edit.
-	MissedData []poddata.Location `json:"missedData,omitempty"`
-	// EmptiedData are the directories of StoppedData that were empty when the application started again. Each is a warning.
-	EmptiedData []datacheck.LeftBehind `json:"emptiedData,omitempty"`
-	// DownWorkloads are the workloads that may have had such files at "holdfast down". They still exist in the API,
-	// unlike after a stop, so the kubelet holds their pods until StoppedData has been checked.
+	// DownWorkloads are the workloads that may have had data at "holdfast down". They still exist in the API, unlike
+	// after a stop, so the kubelet holds their pods until that data has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
-	// AwaitedVolumes need a fresh copy of the data before an edit may switch to them, even if they have files. They are
-	// the destinations of held edits, and the volumes that a move or a rollback has left. [Record.Awaited] adds the
-	// volumes from which Active has moved data, unless Active has failed.
-	AwaitedVolumes []poddata.Location `json:"awaitedStores,omitempty"`
 
 	// The fields below concern images.
 
@@ -247,21 +232,6 @@ func (r *Record) Apply(next *Revision, trial *rollout.Trial, now time.Time) {
 	r.Active = next
 	r.Trial = trial
 	r.enter(OnTrial)
-}
-
-// Awaited returns [datacheck.History.Awaited]: AwaitedVolumes, and the volumes from which the active revision has moved
-// data. If that revision has failed, the old volume is still the one that worked, so the owner may return to it.
-func (r *Record) Awaited() []poddata.Location {
-	awaited := slices.Clip(r.AwaitedVolumes)
-	if r.Active == nil || r.Phase == Failed {
-		return awaited
-	}
-	for _, l := range r.Active.LeftBehind {
-		if l.Moved && !slices.Contains(awaited, l.Data) {
-			awaited = append(awaited, l.Data)
-		}
-	}
-	return awaited
 }
 
 // IsRestarting reports whether the revision on trial is the last good one, whose pods were only replaced.

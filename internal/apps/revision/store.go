@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
@@ -27,10 +28,10 @@ type Store struct {
 }
 
 type storeFile struct {
-	Version      int                `json:"version"`
-	Applications map[string]*Record `json:"applications"`
+	Version      int                     `json:"version"`
+	Applications map[string]storedRecord `json:"applications"`
 	// Removed are the records that have RemovedAt. They are apart, so that 0.5.0 does not start them.
-	Removed map[string]*Record `json:"removed,omitempty"`
+	Removed map[string]storedRecord `json:"removed,omitempty"`
 	// Inherited is absent from the files of 0.6.0 and earlier; see [Store.Inherited].
 	Inherited []string `json:"inherited,omitzero"`
 	// Masked is absent from the files of 0.7.0 and earlier, whose failures may have secrets in Helm's errors.
@@ -52,6 +53,12 @@ func (f *storeFile) fingerprint() ([sha256.Size]byte, error) {
 		hash.Write(sum[:])
 	}
 	return [sha256.Size]byte(hash.Sum(nil)), err
+}
+
+// A storedRecord has the keys of a record and those of its [Record.Data] in one object.
+type storedRecord struct {
+	*Record
+	datastate.Stored
 }
 
 type storedDocument struct {
@@ -95,15 +102,19 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		return nil, err
 	}
 
-	records := maps.Collect(maps.All(file.Removed))
-	maps.Copy(records, file.Applications)
-	for name, r := range records {
+	all := maps.Collect(maps.All(file.Removed))
+	maps.Copy(all, file.Applications)
+	records := map[string]*Record{}
+	for name, stored := range all {
+		r := stored.Record
 		if err := r.resolve(docs, parser); err != nil {
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
 		if !file.Masked {
 			r.removeHelmErrors()
 		}
+		r.Data = stored.Table()
+		records[name] = r
 	}
 	s.inherited = file.Inherited
 	s.saved = saved
@@ -149,14 +160,15 @@ func (r *Record) revisions() []*Revision {
 }
 
 func (s *Store) fileOf(records map[string]*Record) *storeFile {
-	file := &storeFile{Version: storeVersion, Applications: map[string]*Record{}, Removed: map[string]*Record{}, Inherited: s.inherited, Masked: true}
+	file := &storeFile{Version: storeVersion, Applications: map[string]storedRecord{}, Removed: map[string]storedRecord{}, Inherited: s.inherited, Masked: true}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]
+		stored := storedRecord{Record: r, Stored: r.Data.Stored()}
 		if r.RemovedAt.IsZero() {
-			file.Applications[name] = r
+			file.Applications[name] = stored
 		} else {
-			file.Removed[name] = r
+			file.Removed[name] = stored
 		}
 		for _, rev := range r.revisions() {
 			rev.Refs = nil
