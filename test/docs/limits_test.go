@@ -20,7 +20,7 @@ const limitsPage = "docs/reference/limits.md"
 var limitConstants = map[string]string{
 	"entries of an object":              "internal/localapi maxEntries",
 	"data paths of a pod or a template": "internal/localapi maxDataPathBytes",
-	"Events of a namespace":             "internal/localapi eventBytesPerHour",
+	"Events of a namespace":             "internal/localapi eventsPerHour eventBytes",
 
 	"size of a manifest file":                                    "internal/kube/manifest MaxFileSize",
 	"depth of the manifest directory":                            "internal/kubelet/podconfig/manifestdir maxDepth",
