@@ -61,7 +61,6 @@ var limitConstants = map[string]string{
 	"pods, containers and volumes in a kubelet's report": "internal/metricsserver/nodeclient maxItems",
 	"one pod in a kubelet's Summary":                     "internal/metricsserver/nodeclient maxObjectBytes",
 	"claims of one node with a history of usage":         "internal/metricsserver/history maxVolumes",
-	"pods on the dashboard's page of a workload's logs":  "internal/cli/dashboard maxFollowed",
 }
 
 var (

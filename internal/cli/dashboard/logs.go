@@ -25,8 +25,6 @@ const (
 	maxLogLine = 16 << 10
 	// maxDownloadLine bounds the memory for a container that writes no line breaks.
 	maxDownloadLine = 1 << 20
-	// maxFollowed is the number of pods whose logs a workload's page follows.
-	maxFollowed = 20
 
 	// allContainers takes the place of a container's name. No container can have this name.
 	allContainers = "_all"
@@ -132,7 +130,7 @@ func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
 	cfg := podlogs.Config{Pods: func(context.Context) ([]*v1.Pod, bool, error) {
 		_, pods, _ := findWorkload(s.cluster.workloadObjects(&page{}), r.PathValue)
 		sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
-		return pods[:min(len(pods), maxFollowed)], false, nil
+		return pods, false, nil
 	}}
 	s.serveLog(w, r, cfg, func(line podlogs.Line) string { return line.Pod + "/" + line.Container })
 }
