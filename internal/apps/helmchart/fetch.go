@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -159,6 +160,10 @@ func (o *operation) caFile(ctx context.Context) (string, error) {
 	}
 	if certificates == "" {
 		return "", nil
+	}
+	// The file replaces all that Helm trusts. An invalid file stays as it is, so that it causes its own error.
+	if o.tunnel != nil && x509.NewCertPool().AppendCertsFromPEM([]byte(certificates)) {
+		certificates += "\n" + string(o.tunnel.certificate)
 	}
 	return o.write([]byte(certificates)), nil
 }

@@ -51,8 +51,8 @@ type workspace struct {
 	dir     string
 	// files counts the written files, to give each a unique name.
 	files int
-	// httpProxy, if set, replaces the proxies of the agent's environment for the next commands.
-	httpProxy string
+	// tunnel, if set, replaces the proxies of the agent's environment for the next commands.
+	tunnel *tunnel
 	// stdout receives the output of the next commands. If it is nil, the output is discarded.
 	stdout io.Writer
 	// masker removes secrets from the errors of all commands.
@@ -129,15 +129,15 @@ func (w *workspace) runHelm(ctx context.Context, args []string, wait func(*exec.
 // environment hides the agent's own Helm configuration and plugins, if it has any.
 func (w *workspace) environment() []string {
 	inherited := []string{"SSL_CERT_FILE", "SSL_CERT_DIR"}
-	if w.httpProxy == "" {
+	if w.tunnel == nil {
 		inherited = append(inherited, "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 	}
 	env := slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return !slices.Contains(inherited, strings.ToUpper(name))
 	})
-	if w.httpProxy != "" {
-		env = append(env, "HTTP_PROXY="+w.httpProxy, "HTTPS_PROXY="+w.httpProxy)
+	if w.tunnel != nil {
+		env = append(env, w.tunnelEnvironment()...) // Of two equal names, the last counts.
 	}
 	return append(env, "HOME="+w.dir, "TMPDIR="+w.dir, "HELM_NO_PLUGINS=1")
 }

@@ -2,12 +2,9 @@ package helmchart
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/subtle"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"net"
@@ -20,6 +17,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/loopbackcert"
 )
 
 // serveProxy serves the API on a loopback port for as long as use runs. use receives
@@ -30,20 +29,15 @@ func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconf
 		return err
 	}
 
-	certificate, err := loopbackCertificate()
+	listener, err := listenForHelm(ctx)
 	if err != nil {
-		return fmt.Errorf("create a certificate for Helm: %w", err)
-	}
-
-	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return fmt.Errorf("listen for Helm: %w", err)
+		return err
 	}
 
 	token := rand.Text()
 	server := &http.Server{
 		Handler:           proxyHandler(target, g, token),
-		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{certificate}},
+		TLSConfig:         listener.config,
 		ReadHeaderTimeout: time.Minute,
 		ErrorLog:          slog.NewLogLogger(c.cfg.Log.Handler(), slog.LevelDebug),
 	}
@@ -53,9 +47,8 @@ func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconf
 	serving.Go(func() { _ = server.ServeTLS(listener, "", "") }) // Helm's request reports a failure
 
 	const name = "holdfast"
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})
 	kubeconfig, err := clientcmd.Write(clientcmdapi.Config{
-		Clusters:       map[string]*clientcmdapi.Cluster{name: {Server: "https://" + listener.Addr().String(), CertificateAuthorityData: ca}},
+		Clusters:       map[string]*clientcmdapi.Cluster{name: {Server: "https://" + listener.Addr().String(), CertificateAuthorityData: listener.certificate}},
 		AuthInfos:      map[string]*clientcmdapi.AuthInfo{name: {Token: token}},
 		Contexts:       map[string]*clientcmdapi.Context{name: {Cluster: name, AuthInfo: name}},
 		CurrentContext: name,
@@ -66,19 +59,29 @@ func (c *Controller) serveProxy(ctx context.Context, g *guard, use func(kubeconf
 	return use(kubeconfig)
 }
 
-// loopbackCertificate returns a self-signed certificate that is valid whatever the
-// clock says. client-go sends a token only over TLS.
-func loopbackCertificate() (tls.Certificate, error) {
-	public, private, err := ed25519.GenerateKey(nil)
+// A helmListener is a loopback port, with the certificate by which Helm recognizes the server on that port.
+type helmListener struct {
+	net.Listener
+	config      *tls.Config
+	certificate []byte // in PEM format
+}
+
+// listenForHelm returns a listener with a new certificate, which is also valid for names.
+func listenForHelm(ctx context.Context, names ...string) (*helmListener, error) {
+	pair, err := loopbackcert.New(names...)
 	if err != nil {
-		return tls.Certificate{}, err
+		return nil, fmt.Errorf("create a certificate for Helm: %w", err)
 	}
-	template := &x509.Certificate{
-		NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	config, err := pair.ServerConfig()
+	if err != nil {
+		return nil, fmt.Errorf("load the certificate for Helm: %w", err)
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, err
+
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, fmt.Errorf("listen for Helm: %w", err)
+	}
+	return &helmListener{listener, config, pair.Cert}, nil
 }
 
 // proxyHandler forwards the requests that have the token to target.

@@ -65,8 +65,9 @@ func (w *workspace) readIndex(ctx context.Context, repo *repository, chart strin
 		return nil, err
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, DisableKeepAlives: true}
-	if w.httpProxy != "" {
-		transport.Proxy = func(*http.Request) (*url.URL, error) { return url.Parse(w.httpProxy) }
+	if w.tunnel != nil {
+		transport.Proxy = nil
+		transport.DialContext = w.tunnel.dial
 	}
 
 	address, err := url.JoinPath(repo.URL, "index.yaml")

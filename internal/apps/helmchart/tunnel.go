@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -13,6 +14,8 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 )
@@ -26,33 +29,60 @@ func (o *operation) withLocalNames(ctx context.Context, download func() error) e
 	if err != nil || len(o.lookup(ctx, source.Hostname())) == 0 {
 		return download()
 	}
-	return serveTunnel(ctx, o.lookup, o.cfg.Log, func(proxyURL string) error {
-		o.httpProxy = proxyURL
-		defer func() { o.httpProxy = "" }()
+	return serveTunnel(ctx, source.Hostname(), o.lookup, o.cfg.Log, func(t *tunnel) error {
+		if err := os.MkdirAll(o.tunnelCertDir(), 0o700); err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(o.tunnelCertDir(), "tunnel.pem"), t.certificate, 0o600); err != nil {
+			return err
+		}
+		o.tunnel = t
+		defer func() { o.tunnel = nil }()
 		return download()
 	})
 }
 
+// systemCertDirs is Go's default for SSL_CERT_DIR on Linux.
+const systemCertDirs = "/etc/ssl/certs:/etc/pki/tls/certs"
+
+func (w *workspace) tunnelCertDir() string { return filepath.Join(w.dir, "tunnel-certs") }
+
+// tunnelEnvironment returns the variables that make Helm use the tunnel, and trust it in addition to the host's CAs.
+func (w *workspace) tunnelEnvironment() []string {
+	return []string{
+		"HTTP_PROXY=" + w.tunnel.url, "HTTPS_PROXY=" + w.tunnel.url,
+		"SSL_CERT_DIR=" + w.tunnelCertDir() + ":" + cmp.Or(os.Getenv("SSL_CERT_DIR"), systemCertDirs),
+	}
+}
+
 // A tunnel is an HTTP proxy that resolves names with lookup first, and then with the host's resolvers.
-// TLS passes through it, so Helm still verifies the server's name.
+// TLS passes through it, so Helm still verifies the server's name. Helm cannot use a proxy on a Unix socket,
+// so the tunnel authenticates itself with TLS of its own.
 type tunnel struct {
+	// url has the only credentials for the tunnel's port, and certificate verifies that port.
+	url         string
+	certificate []byte
+
 	lookup        LocalLookup
 	authorization string
 	// plain forwards the requests that do not use TLS.
 	plain *httputil.ReverseProxy
 }
 
-// serveTunnel serves a tunnel on a loopback port for as long as use runs. The URL that use receives has
-// the only credentials for that port.
-func serveTunnel(ctx context.Context, lookup LocalLookup, log *slog.Logger, use func(proxyURL string) error) error {
-	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
+// serveTunnel serves a tunnel on a loopback port for as long as use runs. sourceHost is the host of the chart's source.
+func serveTunnel(ctx context.Context, sourceHost string, lookup LocalLookup, log *slog.Logger, use func(*tunnel) error) error {
+	// If an index points to a registry, Helm expects the source's name in every certificate, also in a proxy's.
+	listener, err := listenForHelm(ctx, sourceHost)
 	if err != nil {
-		return fmt.Errorf("listen for Helm: %w", err)
+		return err
 	}
 
 	credentials := "helm:" + rand.Text()
 	errorLog := slog.NewLogLogger(log.Handler(), slog.LevelDebug)
-	t := &tunnel{lookup: lookup, authorization: "Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))}
+	t := &tunnel{
+		url: "https://" + credentials + "@" + listener.Addr().String(), certificate: listener.certificate,
+		lookup: lookup, authorization: "Basic " + base64.StdEncoding.EncodeToString([]byte(credentials)),
+	}
 	t.plain = &httputil.ReverseProxy{
 		Rewrite:      func(*httputil.ProxyRequest) {}, // a request to a proxy already has the whole URL
 		Transport:    &http.Transport{DialContext: t.dial, DisableKeepAlives: true, DisableCompression: true},
@@ -69,11 +99,12 @@ func serveTunnel(ctx context.Context, lookup LocalLookup, log *slog.Logger, use 
 		ReadHeaderTimeout: time.Minute,
 		ErrorLog:          errorLog,
 	}
+	withoutHTTP2 := tls.NewListener(listener, listener.config) // Only a connection of HTTP/1 can be hijacked.
 	var serving sync.WaitGroup
 	defer serving.Wait()
-	defer server.Close()                              //nolint:errcheck // Helm has exited
-	serving.Go(func() { _ = server.Serve(listener) }) // Helm's request reports a failure
-	return use("http://" + credentials + "@" + listener.Addr().String())
+	defer server.Close()                                  //nolint:errcheck // Helm has exited
+	serving.Go(func() { _ = server.Serve(withoutHTTP2) }) // Helm's request reports a failure
+	return use(t)
 }
 
 func (t *tunnel) ServeHTTP(w http.ResponseWriter, req *http.Request) {

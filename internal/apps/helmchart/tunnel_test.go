@@ -2,6 +2,8 @@ package helmchart
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -22,9 +24,14 @@ func TestTunnel(t *testing.T) {
 				w.WriteHeader(http.StatusNoContent)
 			}))
 			defer server.Close()
-			reaches := func(proxy *url.URL) bool {
+			reaches := func(proxy *url.URL, certificate []byte) bool {
 				transport := server.Client().Transport.(*http.Transport).Clone()
 				transport.Proxy = http.ProxyURL(proxy)
+				transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+				transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(certificate)
+				if server.TLS != nil {
+					transport.TLSClientConfig.RootCAs.AddCert(server.Certificate())
+				}
 				defer transport.CloseIdleConnections()
 				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.Replace(server.URL, "127.0.0.1", "example.com", 1), http.NoBody)
 				if err != nil {
@@ -38,16 +45,19 @@ func TestTunnel(t *testing.T) {
 				return resp.StatusCode == http.StatusNoContent
 			}
 
-			err := serveTunnel(t.Context(), lookup, slog.New(slog.DiscardHandler), func(proxyURL string) error {
-				proxy, err := url.Parse(proxyURL)
+			err := serveTunnel(t.Context(), "example.com", lookup, slog.New(slog.DiscardHandler), func(tunnel *tunnel) error {
+				proxy, err := url.Parse(tunnel.url)
 				if err != nil {
 					return err
 				}
-				if !reaches(proxy) {
+				if reaches(proxy, nil) {
+					t.Error("a client uses the tunnel without verifying it")
+				}
+				if !reaches(proxy, tunnel.certificate) {
 					t.Error("the server is not reached by its local name")
 				}
 				proxy.User = nil
-				if reaches(proxy) {
+				if reaches(proxy, tunnel.certificate) {
 					t.Error("the tunnel admits a client without credentials")
 				}
 				return nil
