@@ -104,6 +104,8 @@ type Config struct {
 	// PLEGThreshold is how long the pod lifecycle event generator (PLEG) may fail to list the runtime's
 	// pods before the node becomes NotReady. Default: 3m.
 	PLEGThreshold time.Duration
+	// StreamingCAFile verifies the runtime's streaming server; see server.Config. Default: the host's CAs.
+	StreamingCAFile string
 	// RuntimeInterceptors wrap each call of the runtime.
 	RuntimeInterceptors []grpc.UnaryClientInterceptor
 	// Snapshotter returns the client with which the kubelet measures the containers' writable layers.

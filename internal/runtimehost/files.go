@@ -138,6 +138,7 @@ func (c Config) render(restrictOOMScore bool) ([]byte, error) {
 		"Handlers":   c.Handlers,
 
 		"DefaultHandler":    c.defaultHandler(),
+		"StreamingPair":     c.streamingPairFile(),
 		"GroupAnnotation":   shimgroup.Annotation,
 		"MaxDownloads":      c.MaxConcurrentDownloads,
 		"LayerStatsSeconds": int(layerStatsPeriod.Seconds()),
@@ -244,10 +245,15 @@ func (c Config) write() (hash string, err error) {
 		return "", err
 	}
 
-	// containerd reads the proxy variables only at startup.
+	pair, err := c.ensureStreamingPair()
+	if err != nil {
+		return "", err
+	}
+
+	// containerd reads the proxy variables and the certificate only at startup.
 	env := c.Proxy.Environ(os.Environ())
 	proxy := strings.Join(registries.ProxyOf(env), "\x00")
-	sum := sha256.Sum256(append(config, binaryID+proxy...))
+	sum := sha256.Sum256(slices.Concat(config, []byte(binaryID+proxy), pair))
 	return fmt.Sprintf("%x", sum), nil
 }
 

@@ -115,6 +115,9 @@ type Config struct {
 	Proxy      registries.Proxy
 	// MaxConcurrentDownloads is [registries.Config.MaxConcurrentDownloads]. Default: no limit.
 	MaxConcurrentDownloads int
+	// StreamingTLS serves exec, attach and port forwarding over TLS; see [Host.StreamingCertificate]. Default: without TLS,
+	// which suits a kubelet that cannot be given the certificate.
+	StreamingTLS bool
 	// Progress, if not nil, receives a short description of each slow step. It may be called from
 	// any goroutine of Run.
 	Progress func(string)

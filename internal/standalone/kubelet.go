@@ -121,6 +121,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		}}
 		cfg.RuntimeInterceptors = append(runtime.Interceptors(), services.Intercept)
 		cfg.Snapshotter = func(conn grpc.ClientConnInterface) layerstats.Snapshotter { return runtimehost.NewSnapshotter(conn) }
+		cfg.StreamingCAFile = runtime.StreamingCertificate()
 		cfg.CollectGarbage = runtime.CollectGarbage
 		cfg.ExternalAddresses = services.ExternalAddresses
 		cfg.WaitDrained = services.WaitDrained

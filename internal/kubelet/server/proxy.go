@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -31,7 +32,7 @@ func (t target) runningID(w http.ResponseWriter) (string, bool) {
 func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, sessionURL string, streams wsbridge.Streams) {
 	var via bridge
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
-		via = func(w http.ResponseWriter, r *http.Request, session *url.URL) error {
+		via = func(w http.ResponseWriter, r *http.Request, session wsbridge.Session) error {
 			return wsbridge.Command(w, r, session, streams)
 		}
 	}
@@ -39,26 +40,41 @@ func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, sessionURL
 }
 
 // A bridge serves a client whose protocol the runtime does not speak.
-type bridge func(w http.ResponseWriter, r *http.Request, session *url.URL) error
+type bridge func(w http.ResponseWriter, r *http.Request, session wsbridge.Session) error
 
 // proxySession connects a client to the runtime's session at a URL, directly if via is nil. It
 // rejects a request that does not upgrade its connection.
 func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, sessionURL string, via bridge) {
-	session, err := url.Parse(sessionURL)
+	session, err := s.session(sessionURL)
 	if err != nil {
-		http.Error(w, "the runtime returned an invalid streaming URL", http.StatusInternalServerError)
+		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	r = withoutCredentials(r)
 	if via == nil {
 		const wrapTransport, upgradeRequired = false, true
-		proxy.NewUpgradeAwareHandler(session, nil, wrapTransport, upgradeRequired, responder{s.log}).ServeHTTP(w, r)
+		proxy.NewUpgradeAwareHandler(session.URL, session.Transport(), wrapTransport, upgradeRequired, responder{s.log}).ServeHTTP(w, r)
 		return
 	}
 	s.metrics.webSockets.WithLabelValues(strings.ToLower(pathLabel(r.URL.Path))).Inc()
 	if err := via(w, r, session); err != nil {
 		s.log.Warn("streaming session failed", "err", err)
 	}
+}
+
+func (s *Server) session(sessionURL string) (session wsbridge.Session, err error) {
+	session.URL, err = url.Parse(sessionURL)
+	if err != nil {
+		return session, errors.New("the runtime returned an invalid streaming URL") // The error would quote the token.
+	}
+	if s.cfg.StreamingCAFile == "" {
+		return session, nil
+	}
+	session.CA, err = os.ReadFile(s.cfg.StreamingCAFile)
+	if err != nil {
+		return session, fmt.Errorf("read the certificate of the runtime's streaming server: %w", err)
+	}
+	return session, nil
 }
 
 type responder struct{ log *slog.Logger }

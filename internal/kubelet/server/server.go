@@ -116,6 +116,9 @@ type Config struct {
 	Relist   relist
 	Runtime  runtime
 	LogDir   string // container logs are read only below this directory
+	// StreamingCAFile verifies the runtime's streaming server, if that uses TLS. It is read for each session, because
+	// the runtime may start later. Default: the host's CAs.
+	StreamingCAFile string
 	// SystemLogs is the directory that /logs serves; nothing outside it is read. Default: /var/log.
 	SystemLogs string
 	// Journalctl is the binary that reads the journal for log queries. Default: journalctl in PATH.

@@ -14,7 +14,8 @@ import (
 // is set, it suffices to stop and remove the runtime but not to run it.
 func RuntimeHost(in *instance.Instance, log *slog.Logger, progress func(string)) runtimehost.Config {
 	return runtimehost.Config{
-		RootDir: in.Root, RunDir: in.Run(), InstanceID: in.ID,
+		StreamingTLS: true,
+		RootDir:      in.Root, RunDir: in.Run(), InstanceID: in.ID,
 		Bridge: in.Bridge(), Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, CgroupParent: in.CgroupParent(),
 		Progress: progress, Log: log,
 	}

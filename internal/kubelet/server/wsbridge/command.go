@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -33,7 +32,7 @@ type Streams struct{ Stdin, Stdout, Stderr, TTY bool }
 // Command serves a v5.channel.k8s.io request from the runtime's exec or attach session, and returns
 // when either side closes. It always responds to the client; the error is for logging, and a
 // non-zero exit code is not an error.
-func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams Streams) error {
+func Command(w http.ResponseWriter, r *http.Request, session Session, streams Streams) error {
 	conn := wsstream.NewConn(map[string]wsstream.ChannelProtocolConfig{
 		protocol.StreamProtocolV5Name: {Binary: true, Channels: streams.channels()},
 	})
@@ -59,12 +58,15 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	return err
 }
 
-func run(ctx context.Context, session *url.URL, options remotecommand.StreamOptions) error {
-	transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Proxy: http.ProxyURL(nil)}) // the runtime is on this host
+func run(ctx context.Context, session Session, options remotecommand.StreamOptions) error {
+	transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{
+		Proxy:           http.ProxyURL(nil), // the runtime is on this host
+		TLSClientConfig: rest.TLSClientConfig{CAData: session.CA},
+	})
 	if err != nil {
 		return err
 	}
-	executor, err := remotecommand.NewSPDYExecutorRejectRedirects(transport, upgrader, http.MethodPost, session)
+	executor, err := remotecommand.NewSPDYExecutorRejectRedirects(transport, upgrader, http.MethodPost, session.URL)
 	if err != nil {
 		return err
 	}

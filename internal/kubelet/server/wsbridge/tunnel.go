@@ -24,8 +24,8 @@ const maxErrorBodyBytes = 4 << 10
 
 // Tunnel carries the runtime's SPDY session unmodified over the WebSocket that r requests, and
 // returns when either side closes. It always responds to the client; the error is for logging.
-func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
-	runtime, err := proxy.DialURL(r.Context(), session, nil)
+func Tunnel(w http.ResponseWriter, r *http.Request, session Session) error {
+	runtime, err := proxy.DialURL(r.Context(), session.URL, session.Transport())
 	if err != nil {
 		return reject(w, http.StatusInternalServerError, fmt.Errorf("dial the runtime: %w", err))
 	}
@@ -33,7 +33,7 @@ func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
 	stop := context.AfterFunc(r.Context(), func() { _ = runtime.Close() })
 	defer stop()
 
-	if err := upgradeRequest(r, session).Write(runtime); err != nil {
+	if err := upgradeRequest(r, session.URL).Write(runtime); err != nil {
 		return reject(w, http.StatusInternalServerError, fmt.Errorf("send the upgrade request to the runtime: %w", err))
 	}
 	fromRuntime := bufio.NewReader(runtime)

@@ -130,7 +130,9 @@ func TestSameMessagesAsUpstream(t *testing.T) {
 				send(t, conn, tt.send...)
 				return receiveAll(conn)
 			}
-			got := through(func(w http.ResponseWriter, r *http.Request) { _ = wsbridge.Command(w, r, runtime, s) })
+			got := through(func(w http.ResponseWriter, r *http.Request) {
+				_ = wsbridge.Command(w, r, wsbridge.Session{URL: runtime}, s)
+			})
 			want := through(upstream.NewStreamTranslatorHandler(runtime, nil, 0, upstream.Options{Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Tty: s.TTY}).ServeHTTP)
 			if len(got) < 2 || !slices.Equal(got, want) {
 				t.Errorf("got  %q\nwant %q", got, want)
@@ -143,7 +145,9 @@ func TestStrayMessagesHoldNothingUp(t *testing.T) {
 	for _, tty := range []bool{false, true} {
 		streams := wsbridge.Streams{Stdin: true, Stdout: true, TTY: tty}
 		runtime := session(t, streams, cat)
-		conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) { _ = wsbridge.Command(w, r, runtime, streams) }), v5)
+		conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+			_ = wsbridge.Command(w, r, wsbridge.Session{URL: runtime}, streams)
+		}), v5)
 		send(t, conn, "\x01x", "\x02x", "\x03x", "\x04\""+strings.Repeat("x", 1<<16), "\x04x", "\x09x", "\x00hello", closeStdin)
 		if got := receiveAll(conn); !slices.Contains(got, "\x01hello") {
 			t.Errorf("terminal %t: got %q, want the input back", tty, got)
@@ -158,7 +162,9 @@ func TestSilentCommandEndsWithItsClient(t *testing.T) {
 		<-t.Context().Done()
 		return nil
 	})
-	conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) { ended <- wsbridge.Command(w, r, runtime, streams) }), v5)
+	conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		ended <- wsbridge.Command(w, r, wsbridge.Session{URL: runtime}, streams)
+	}), v5)
 	<-started
 	_ = conn.Close()
 	if err := <-ended; err != nil {
@@ -181,7 +187,9 @@ func (c slowConn) SetWriteDeadline(time.Time) error { return c.Conn.SetWriteDead
 func TestSlowClientGetsTheExitCode(t *testing.T) {
 	streams := wsbridge.Streams{Stdout: true}
 	runtime := session(t, streams, func(process) error { return exec.CodeExitError{Err: errors.New("exit"), Code: 7} })
-	conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) { _ = wsbridge.Command(slowClient{w}, r, runtime, streams) }), v5)
+	conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		_ = wsbridge.Command(slowClient{w}, r, wsbridge.Session{URL: runtime}, streams)
+	}), v5)
 	if got := strings.Join(receiveAll(conn), ""); !strings.Contains(got, `"message":"7"`) {
 		t.Errorf("got %q, want the exit code", got)
 	}
@@ -206,7 +214,9 @@ func TestTunnel(t *testing.T) {
 	})
 	ended := make(chan error, 1)
 	tunnel := func(to *url.URL) *url.URL {
-		return serve(t, func(w http.ResponseWriter, r *http.Request) { ended <- wsbridge.Tunnel(w, r, to) })
+		return serve(t, func(w http.ResponseWriter, r *http.Request) {
+			ended <- wsbridge.Tunnel(w, r, wsbridge.Session{URL: to})
+		})
 	}
 
 	conn, _ := dial(t, tunnel(runtime), "SPDY/3.1+later.k8s.io", outer)
