@@ -1,10 +1,12 @@
 package network
 
 import (
+	"cmp"
 	"context"
-	"net"
 	"net/netip"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/nameserver"
 )
 
 // lookupTimeout bounds LookupLocal, whose caller falls back to the host's resolvers.
@@ -23,16 +25,17 @@ func (s *Services) LookupLocal(ctx context.Context, host string) []netip.Addr {
 
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	server := net.JoinHostPort(s.cfg.Instance.Gateway().String(), "53")
-	resolver := net.Resolver{
-		PreferGo: true,
-		Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, network, server)
-		},
-	}
-	addresses, err := resolver.LookupNetIP(ctx, "ip", name)
+	in := s.cfg.Instance
+	addresses, err := nameserver.Lookup(ctx, nameserver.Config{
+		Dir:          in.DNSDir(),
+		Address:      netip.AddrPortFrom(in.Gateway(), 0),
+		PodSubnet:    in.Subnet,
+		ServiceRange: s.cfg.ServiceRange.IPv4,
+		ResolvConf:   cmp.Or(s.cfg.Node.Kubelet.ResolvConf, hostResolvConf),
+		Log:          s.cfg.Log,
+	}, name)
 	if err != nil {
-		return nil
+		s.cfg.Log.Debug("cannot resolve a local name", "name", name, "err", err)
 	}
 	return addresses
 }
