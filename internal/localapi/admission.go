@@ -96,6 +96,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
+		custom("HoldfastPortChoices", func() (admission.Interface, error) { return &portChoicesPlugin{}, nil }),
 		custom("HoldfastHelmRevisions", func() (admission.Interface, error) {
 			return &helmRevisionsPlugin{isManaged: s.isManagedRelease}, nil
 		}),

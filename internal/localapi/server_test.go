@@ -140,6 +140,7 @@ func TestAPI(t *testing.T) {
 		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
 		{"helm revisions", testHelmRevisions},
+		{"port choices", testPortChoices},
 		{"entry limit", testEntryLimit},
 		{"event limit", testEventLimit},
 		{"privileged", testPrivileged},

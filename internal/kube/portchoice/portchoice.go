@@ -1,0 +1,146 @@
+// Package portchoice records which of a Service's ports on the host a limited user has chosen.
+//
+// A choice is a part of a Service that decides where the Service is published: a port, its node port, the external
+// IPs, and the load balancer with its requested addresses. A choice is untrusted from the write in which a limited
+// user sets it until it is removed or an administrator changes it. So a limited user who edits another field takes
+// nothing from the owner's Service, and an administrator who edits another field vouches for nothing.
+//
+// The embedded API stores the untrusted choices in [Annotation], and the Service proxy reads them. Everything here
+// is a pure function.
+package portchoice
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
+)
+
+// Annotation has the names of a Service's untrusted choices, separated by commas, or [All] or [None].
+const Annotation = "holdfast.dev/untrusted-ports"
+
+const (
+	// All is the value of a Service that a limited user has created.
+	All = "all"
+	// None is the value with which an administrator vouches for a Service as it is. Removing the annotation does not
+	// do that, because a limited user can forge the records that make "kubectl apply" remove a field.
+	None = "none"
+)
+
+// The names of the choices that apply to all ports.
+const (
+	externalIPs    = "externalIPs"
+	loadBalancer   = "loadBalancer"
+	loadBalancerIP = "loadBalancerIP"
+)
+
+func portName(port *v1.ServicePort) string { return fmt.Sprintf("%d/%s", port.Port, port.Protocol) }
+
+func nodePortName(port *v1.ServicePort) string { return portName(port) + "/nodePort" }
+
+// Untrusted says which of the ways to publish one port of a Service rest on a limited user's choice.
+type Untrusted struct{ NodePort, LoadBalancer, ExternalIPs bool }
+
+// Of returns what is untrusted about a port of a Service.
+func Of(service *v1.Service, port *v1.ServicePort) Untrusted {
+	record := service.Annotations[Annotation]
+	list := "," + record + ","
+	has := func(name string) bool { return record == All || strings.Contains(list, ","+name+",") }
+	return Untrusted{
+		NodePort:     has(nodePortName(port)),
+		LoadBalancer: has(portName(port)) || has(loadBalancer) || has(loadBalancerIP),
+		ExternalIPs:  has(portName(port)) || has(externalIPs),
+	}
+}
+
+// Record returns the value of [Annotation] after a write of next, or "" for no annotation. old is empty for a creation.
+func Record(old, next *v1.Service, byAdministrator bool) string {
+	stored := old.Annotations[Annotation]
+	if requested := next.Annotations[Annotation]; byAdministrator && requested != "" && requested != stored {
+		return requested
+	}
+
+	before := choices(old)
+	after := choices(withKeptNodePorts(next, old))
+	wasUntrusted := sets.New(strings.Split(stored, ",")...)
+	var untrusted []string
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		previous, existed := before[name]
+		isUntrusted := !byAdministrator
+		if existed && previous == after[name] {
+			isUntrusted = stored == All || wasUntrusted.Has(name)
+		}
+		if isUntrusted {
+			untrusted = append(untrusted, name)
+		}
+	}
+
+	switch {
+	case len(untrusted) == 0 && stored == None:
+		return None // The owner's file may have this value.
+	case len(untrusted) > 0 && len(untrusted) == len(after):
+		return All
+	}
+	return strings.Join(untrusted, ",")
+}
+
+// choices returns the values of a Service's choices by their names. A port counts even while the Service is not
+// published, because the node may publish it when it restores the type from the owner's file.
+func choices(service *v1.Service) map[string]string {
+	spec := &service.Spec
+	values := map[string]string{}
+	if len(spec.ExternalIPs) > 0 {
+		values[externalIPs] = strings.Join(spec.ExternalIPs, ",")
+	}
+	isBalanced := spec.Type == v1.ServiceTypeLoadBalancer
+	if isBalanced {
+		values[loadBalancer] = ptr.Deref(spec.LoadBalancerClass, "")
+		values[loadBalancerIP] = loadbalancer.RequestedAddresses(service)
+	}
+
+	for _, port := range spec.Ports {
+		values[portName(&port)] = ""
+		if allocatesNodePorts(service) || isBalanced && port.NodePort != 0 {
+			values[nodePortName(&port)] = strconv.Itoa(int(port.NodePort)) // 0 is a port that the API is about to allocate.
+		}
+	}
+	return values
+}
+
+func allocatesNodePorts(service *v1.Service) bool {
+	if service.Spec.Type == v1.ServiceTypeLoadBalancer {
+		return ptr.Deref(service.Spec.AllocateLoadBalancerNodePorts, true)
+	}
+	return service.Spec.Type == v1.ServiceTypeNodePort
+}
+
+// withKeptNodePorts returns next with the node ports that the API fills in after admission: a port without a node
+// port keeps that of the old port with its name, unless another port requests it.
+func withKeptNodePorts(next, old *v1.Service) *v1.Service {
+	if !allocatesNodePorts(old) || !allocatesNodePorts(next) {
+		return next
+	}
+	byName := map[string]int32{}
+	for _, port := range old.Spec.Ports {
+		byName[port.Name] = port.NodePort
+	}
+	requested := sets.New[int32]()
+	for _, port := range next.Spec.Ports {
+		requested.Insert(port.NodePort)
+	}
+
+	next = next.DeepCopy()
+	for i, port := range next.Spec.Ports {
+		if kept := byName[port.Name]; port.NodePort == 0 && !requested.Has(kept) {
+			next.Spec.Ports[i].NodePort = kept
+		}
+	}
+	return next
+}
