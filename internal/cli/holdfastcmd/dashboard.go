@@ -2,10 +2,8 @@ package holdfastcmd
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -56,7 +54,7 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
 func serveDashboard(cmd *cobra.Command, server *dashboard.Server, port uint16) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port))))
+	listener, err := listenForBrowser(ctx, port)
 	if err != nil {
 		return fmt.Errorf("%w (choose another with --port)", err)
 	}

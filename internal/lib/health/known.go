@@ -129,6 +129,7 @@ var knownCodes = []Code{
 	SecretFileReadable,
 	SecretModified,
 	ServicePortInUse,
+	ServicePortUntrusted,
 	ServiceRangeOverlaps,
 	ServiceRulesFailed,
 	ServiceWithoutEndpoints,

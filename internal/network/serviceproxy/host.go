@@ -1,6 +1,7 @@
 package serviceproxy
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -22,6 +23,8 @@ type hostState struct {
 	bridgeNetfilter bool
 	// liberalConntrack is whether the host has nf_conntrack_tcp_be_liberal set.
 	liberalConntrack bool
+	// recognizesNode is whether the firewall can tell the node's own connections from the host's others.
+	recognizesNode bool
 	// occupants are the sockets and nat rules of other software that use ports of the host.
 	occupants []occupant
 }
@@ -32,14 +35,11 @@ type hostState struct {
 func (n Network) natOccupants(nat iptables.Table, served map[frontend]bool) []occupant {
 	var occupants []occupant
 	for _, rule := range nat.Rules {
-		port, err := strconv.ParseUint(rule.Value("--dport"), 10, 16)
-		if err != nil || strings.HasPrefix(rule.Chain, n.chainPrefix()) {
+		f, hasPort := frontendOf(rule)
+		if !hasPort || strings.HasPrefix(rule.Chain, n.chainPrefix()) {
 			continue
 		}
-		o := occupant{frontend: frontend{protocol: rule.Value("-p"), port: uint16(port)}}
-		if destination, err := netip.ParsePrefix(rule.Value("-d")); err == nil && destination.IsSingleIP() {
-			o.addr = destination.Addr()
-		}
+		o := occupant{frontend: f}
 		rest, isInstance := strings.CutPrefix(rule.Chain, instancePrefix)
 		id, name, _ := strings.Cut(rest, "-S-")
 		target := rule.Value("-j")
@@ -65,6 +65,32 @@ func (n Network) natOccupants(nat iptables.Table, served map[frontend]bool) []oc
 		occupants = append(occupants, o)
 	}
 	return occupants
+}
+
+// frontendOf returns the destination that a listed rule matches, if the rule has a single port.
+func frontendOf(rule iptables.Rule) (f frontend, hasPort bool) {
+	port, err := strconv.ParseUint(rule.Value("--dport"), 10, 16)
+	f = frontend{protocol: rule.Value("-p"), port: uint16(port)}
+	if destination, err := netip.ParsePrefix(rule.Value("-d")); err == nil && destination.IsSingleIP() {
+		f.addr = destination.Addr()
+	}
+	return f, err == nil
+}
+
+// LoopbackPorts returns the TCP ports of 127.0.0.1 that nat rules take from a listener, or will take once their
+// Service has an endpoint. It needs root.
+func LoopbackPorts(ctx context.Context) (map[uint16]bool, error) {
+	nat, err := iptables.List(ctx, "nat")
+	if err != nil {
+		return nil, err
+	}
+	ports := map[uint16]bool{}
+	for _, o := range (Network{}).natOccupants(nat, nil) {
+		if o.protocol == "tcp" && (!o.addr.IsValid() || o.addr.IsLoopback()) {
+			ports[o.port] = true
+		}
+	}
+	return ports, nil
 }
 
 // socketOccupants returns the listening sockets on the ports that Services expose.

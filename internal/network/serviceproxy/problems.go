@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -45,6 +46,8 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		p.Hint = "give the Service or the other software another port"
 		problems = append(problems, p)
 	}
+
+	problems = append(problems, s.bypassProblems(time.Now())...)
 
 	seen := map[types.NamespacedName]bool{}
 	for _, port := range s.sorted {

@@ -11,6 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/proxy"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/portchoice"
 )
 
 // portInfo is what the change tracker stores for a port of a Service.
@@ -23,9 +25,10 @@ type portInfo struct {
 	hostBalanced bool
 	pin          pin
 	clients      clients
+	untrusted    portchoice.Untrusted
 }
 
-func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
+func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
 	return &portInfo{
 		BaseServicePortInfo: base,
 		uid:                 service.UID,
@@ -34,6 +37,7 @@ func (c Config) newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.
 		hostBalanced:        c.isHostBalanced(service),
 		pin:                 c.pin(service),
 		clients:             c.Network.clients(service),
+		untrusted:           portchoice.Of(service, port),
 	}
 }
 
@@ -56,6 +60,8 @@ type exposure struct {
 	// loadBalancer is whether the Service's load balancer status depends on it.
 	loadBalancer bool
 	clients      clients
+	// untrusted is set if a limited user has chosen it. The node's own connections then bypass it.
+	untrusted bool
 }
 
 // A servicePort is one port of a Service with its endpoints. It is immutable.
@@ -88,25 +94,30 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}})
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, untrusted: info.untrusted.NodePort})
 	}
 
+	balanced := func(addr netip.Addr) exposure {
+		return exposure{
+			frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, clients: info.clients, untrusted: info.untrusted.LoadBalancer,
+		}
+	}
 	switch {
 	case !info.hostBalanced:
 		for _, ip := range info.LoadBalancerVIPs() {
-			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, clients: info.clients})
+			s.exposures = append(s.exposures, balanced(toAddr(ip)))
 		}
 	case !info.pin.set:
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: port}, loadBalancer: true, clients: info.clients})
+		s.exposures = append(s.exposures, balanced(netip.Addr{}))
 	default:
 		for _, addr := range info.pin.addresses {
-			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, addr, port}, loadBalancer: true, clients: info.clients})
+			s.exposures = append(s.exposures, balanced(addr))
 		}
 	}
 
 	s.hostBalanced = info.hostBalanced
 	for _, ip := range info.ExternalIPs() {
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}})
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, untrusted: info.untrusted.ExternalIPs})
 	}
 
 	cluster, local, _, _ := proxy.CategorizeEndpoints(endpoints, info, nodeName, nil)

@@ -39,6 +39,10 @@ type syncer struct {
 	// natOccupants are the host ports that the nat rules of other software use, as of the last inspection.
 	natOccupants []occupant
 	sockets      socketScan
+	// bypasses has the untrusted frontends to which the node has tried to connect, as of the last socket scan.
+	bypasses map[frontend]bypass
+	// errRecognize is the reason for which host.recognizesNode is not set.
+	errRecognize error
 	// loopbackAllowed is whether route_localnet has been set since the last inspection.
 	loopbackAllowed bool
 	// bridgeIndex is the interface to which host.bridgeNetfilter applies.
@@ -63,6 +67,11 @@ func newSyncer(cfg Config) *syncer {
 // and the bridge's settings.
 func (s *syncer) inspect(ctx context.Context) error {
 	network := s.cfg.Network
+	if !s.host.recognizesNode {
+		s.errRecognize = network.checkOwnConnections(ctx)
+		s.host.recognizesNode = s.errRecognize == nil
+	}
+
 	tables, err := network.listTables(ctx, &s.tables)
 	if err != nil {
 		return err
@@ -196,6 +205,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 			return err
 		}
 		s.sockets.at = time.Now()
+		s.readBypasses(ctx)
 	}
 
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
