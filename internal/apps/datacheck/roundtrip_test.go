@@ -35,11 +35,11 @@ func TestRoundTripsHoldNothing(t *testing.T) {
 
 			stop, err := n.checker.PrepareStop(t.Context())
 			testkit.Must(t, err)
-			recorded := append(stop.DataOf(t.Context(), n.applied...), ofOldRelease...)
+			recorded := stoppedWith(ofOldRelease...).Stop(stop.DataOf(t.Context(), n.applied...))
 			if gone, err := n.checker.Gone(t.Context(), recorded); err != nil || len(gone) > 0 {
 				t.Errorf("after a stop, this data is gone: %v (%v)", gone, err)
 			}
-			if got := n.outcome(n.check(History{Stopped: recorded}, text)); got != "applied" {
+			if got := n.outcome(n.check(History{Table: recorded}, text)); got != "applied" {
 				t.Errorf("the unchanged files are %s", got)
 			}
 
