@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
+	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
@@ -49,7 +50,7 @@ func hiddenVolumeProblem(pod *v1.Pod, c *v1.Container, volume ephemeral.Declared
 		Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
 			"they are in no backup, and are erased when the container restarts", volume.Container, c.VolumeMounts[mount].Name),
 		Hint: shellword.Remedyf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
-			shellword.Command("cp -aT --remove-destination", volume.HostPath, volume.Hidden)), // so that cp writes through no symlink there
+			copycmd.Copy{From: volume.HostPath, As: volume.Hidden}.Command()),
 	}, true
 }
 

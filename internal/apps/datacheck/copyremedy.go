@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
@@ -186,7 +187,12 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	isStale := !s.inspect(ctx, to).isEmpty() && old != emptyDir // otherwise the owner has moved the files there
 	overwritesClaim := isStale && isToClaim && (newPart == "" || !hasTarget)
 
-	var export shellword.Line
+	load := shellword.Command("holdfast volume import", newClaim.String())
+	if overwritesClaim {
+		load = load.Flag("--overwrite") // which moves the earlier copy to the trash
+	}
+
+	var command shellword.Line
 	switch {
 	case old == absent:
 		return nil
@@ -195,16 +201,11 @@ func (s *volumeView) copyCommands(ctx context.Context, from, to poddata.Location
 	case !isToClaim, hasTarget && !overwritesClaim:
 		return nil
 	case isFromClaim && oldPart == newPart:
-		export = shellword.Command("holdfast volume export", oldClaim.String())
+		command = shellword.Command("holdfast volume export", oldClaim.String()).Pipe(load)
 	case hasSource && newPart == "":
-		export = shellword.Command("tar").Flag("--acls --xattrs --sparse -cC", source).Arg(".")
+		command = copycmd.Copy{From: source, Reader: load}.Command()
 	default:
 		return nil
-	}
-
-	command := export.Pipe(shellword.Command("holdfast volume import", newClaim.String()))
-	if overwritesClaim {
-		command = command.Flag("--overwrite") // which moves the earlier copy to the trash
 	}
 	return append(s.createClaim(ctx, newClaim), unlessLinks(exposed, command)...)
 }
@@ -215,29 +216,16 @@ const partialSuffix = ".partial"
 func copyOnHost(source, target string, old contents, isStale bool) []shellword.Line {
 	mkdir := shellword.Command("mkdir").Flag("-p")
 	if old == nonDir {
-		cp := shellword.Command("cp").Flag("-aT")
-		if isStale {
-			cp = cp.Flag("--backup=numbered")
-		}
-		return []shellword.Line{mkdir.Arg(path.Dir(target)), cp.Arg(source, target)}
+		return []shellword.Line{mkdir.Arg(path.Dir(target)), copycmd.Copy{From: source, As: target, Backup: isStale}.Command()}
 	}
 
-	prepare := mkdir.Arg(target)
+	prepare, dirCopy := mkdir.Arg(target), copycmd.Copy{From: source, Into: target}
 	if isStale { // the directory itself may be a mount point
 		entries := shellword.Command("find", target+"/").Flag("-mindepth 1 -maxdepth 1 -not -name lost+found")
 		prepare = mkdir.Arg(target + partialSuffix).And(entries.Flag("-exec mv --backup=numbered -t", target+partialSuffix).Flag("{} +"))
+		dirCopy.Omit = []string{target + partialSuffix}
 	}
-	inner, isInner := strings.CutPrefix(target, source+"/")
-	if !isInner { // lost+found stays in the target, and cp would write through a container's symlink of that name, or in it
-		return []shellword.Line{prepare, shellword.Command("cp").Flag("-a --remove-destination").Arg(source+"/.", target)}
-	}
-
-	// cp does not copy a directory into itself.
-	pack := shellword.Command("tar").Flag("-cC", source).Flag("--exclude=", "./"+inner)
-	if isStale {
-		pack = pack.Flag("--exclude=", "./"+inner+partialSuffix)
-	}
-	return []shellword.Line{prepare, pack.Arg(".").Pipe(shellword.Command("tar").Flag("-xpC", target))}
+	return []shellword.Line{prepare, dirCopy.Command()}
 }
 
 // createClaim returns the commands that create a new claim ahead of its edit, with the fields that cannot change later.
