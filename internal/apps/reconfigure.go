@@ -20,7 +20,8 @@ const reconfiguredAnnotation = "holdfast.dev/reconfigured-at"
 // called when the plan is activated.
 func (c *Controller) noteReconfigurations(ctx context.Context, a *application, p plan) {
 	p.edit.Others = c.objectsOfOthers(a)
-	a.Reconfigurations = p.edit.Reconfigure(a.Reconfigurations, p.from.Digest(), time.Now())
+	all := p.edit.Reconfigure(a.Reconfigurations, p.from.Digest(), time.Now())
+	a.Reconfigurations = c.cfg.Cluster.WithoutIdle(ctx, all, p.edit.After)
 	rollout.ReadSecrets(ctx, a.Reconfigurations, c.cfg.Cluster.Data)
 }
 

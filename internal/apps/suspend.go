@@ -61,7 +61,7 @@ func (c *Controller) revertDrift(ctx context.Context, a *application) error {
 			return err
 		}
 	}
-	a.Reconfigurations = all
+	a.Reconfigurations = c.cfg.Cluster.WithoutIdle(ctx, all, a.objects)
 	return nil
 }
 

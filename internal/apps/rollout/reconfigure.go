@@ -3,6 +3,7 @@ package rollout
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -139,6 +140,25 @@ func (e Edit) Reconfigure(earlier []Reconfiguration, from string, now time.Time)
 		all = append(all, r)
 	}
 	return all
+}
+
+// WithoutIdle returns the reconfigurations other than those of the idle workloads among own. It must be called before own
+// is applied. An idle workload does not exist or has no replicas, as after a stop. It gets its next pod only when own has
+// been applied, ConfigMaps and Secrets first, so that pod needs no restart. [Settle] cannot always tell that later,
+// because the API has the time of a creation only in whole seconds.
+func (c *Cluster) WithoutIdle(ctx context.Context, all []Reconfiguration, own []manifest.Document) []Reconfiguration {
+	if !slices.ContainsFunc(all, Reconfiguration.IsPending) {
+		return all
+	}
+	s, err := c.Snapshot(ctx)
+	if err != nil {
+		return all // A needless restart is better than an outdated value.
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(r Reconfiguration) bool {
+		_, isOwn := Find(own, r.Workload)
+		w := s.workloadOf(r.Workload)
+		return isOwn && (w.object == nil || (!w.stale && !s.MayWrite(r.Workload)))
+	})
 }
 
 // A Settlement is what remains to be done about reconfigurations.
