@@ -73,14 +73,14 @@ func (a *application) leftBehindProblems() []health.Problem {
 			continue
 		}
 		at := a.placeOf(rollout.ObjectOf(l.Workload))
-		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(), l.Remedy(a.Data))
+		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.Message(), l.Remedy(a.Data))
 		if at.Key != l.Workload && !helmchart.IsChart(at) {
 			p = a.withoutDocument(p)
 			p.File = "" // after a rename, the workload has been in none of the present files
 		}
 
 		if i := slices.IndexFunc(problems, func(other health.Problem) bool { return other.Object == p.Object }); i >= 0 {
-			problems[i].Message += "; " + l.String()
+			problems[i].Message += "; " + l.Message()
 		} else {
 			problems = append(problems, p)
 		}

@@ -3,8 +3,9 @@
 //	Where the same image had data at a path, an edit is held if that path would get an empty volume, or if it
 //	is a declared VOLUME that would get none.
 //
-// Any other switch or removal of a data mount is applied, with a warning that it leaves data behind. The rule uses only
-// what the owner has declared and what the node can see: a database cannot be recognized.
+// A volume that contains nothing but the old directory counts as empty. Any other switch or removal of a data mount is
+// applied, with a warning that it leaves data behind. The rule uses only what the owner has declared and what the node
+// can see: a database cannot be recognized.
 //
 // # Example
 //
@@ -30,6 +31,7 @@
 //	moves.go        which containers no longer have which data; pure
 //	volumes.go      what is in a claim or a directory; dotfiles.go: when dotfiles are not data
 //	outdated.go     whether a volume is a copy, and whether that lacks a write
+//	names.go        whether a volume has the files of the old one at its top
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data; volatile.go: which data a reboot erases
@@ -192,9 +194,11 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			found.MovedAway = append(found.MovedAway, source)
 		}
 		m.isQuiet = (old == emptyDir || isComplete) && !volumes.keepsDotfiles(ctx, source)
-		if old == absent {
-			found.Vacated = true
-		} else {
+		if len(lost) == 0 && (m.isQuiet || old == absent) { // otherwise the old volume gets a warning anyway
+			m.lacks = volumes.lackedName(ctx, e, m)
+		}
+		found.Vacated = found.Vacated || old == absent
+		if old != absent || m.lacks != "" {
 			left = append(left, m)
 		}
 	}
@@ -300,6 +304,8 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 		return isDeclared && !e.Restores
 	case s.isSame(ctx, now.Location, old.Location), e.mayCopy(l):
 		return false
+	case s.nestedDir(ctx, e, l) != "":
+		return true
 	case isAwaited && (isLive || s.compare(ctx, l.source(), l.target(), lacksWrite)):
 		return true
 	case e.Restores && !isAwaited && !wasMoved:
@@ -313,11 +319,8 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 // whether the node has seen that no write is missing there. It cannot see that of a network volume, or of a volume that
 // is too large to compare.
 func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bool) (isMoved, isComplete bool) {
-	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
-		return false, false
-	}
-	switch l := (loss{from: m.from, to: m.to[0], path: m.path}); {
-	case l.target() == "", s.inspect(ctx, l.target()).isEmpty(), e.mayCopy(l):
+	switch l, ok := m.continued(); {
+	case !ok, l.target() == "", s.inspect(ctx, l.target()).isEmpty(), e.mayCopy(l):
 		return false, false
 	case s.isAwaited(e, l.target()):
 		// The copy has released the edit.
@@ -389,11 +392,13 @@ func (s *volumeView) describe(ctx context.Context, e change, losses []loss) stri
 	for _, l := range losses {
 		now := l.to.mountAt(l.path)
 		effect := fmt.Sprintf("would start on the empty %s at %s", l.target(), l.path)
-		switch {
+		switch nested := s.nestedDir(ctx, e, l); {
 		case !isDataVolume(now):
 			effect = fmt.Sprintf("would have no volume at %s, which its image declares as a VOLUME", l.path)
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
+		case nested != "":
+			effect = fmt.Sprintf("would start on %s at %s, where the files are one level too deep, in the subdirectory %q", l.target(), l.path, nested)
 		case !s.inspect(ctx, l.target()).isEmpty():
 			effect = fmt.Sprintf("would start on %s at %s, whose files cannot be a complete copy unless you finish it after the old pod has stopped", l.target(), l.path)
 		}

@@ -18,9 +18,14 @@ import (
 // "mv old/* new" leaves dotfiles behind. A directory that had visible entries at a stop therefore counts as empty once
 // it has only dotfiles. In any other directory, such as a home directory, dotfiles are data.
 
+func isVisible(entry string) bool { return !strings.HasPrefix(entry, ".") && entry != lostAndFound }
+
 // contentsOf describes the files of a location at a stop.
 func (s *volumeView) contentsOf(ctx context.Context, l poddata.Location) datastate.Contents {
-	return datastate.Contents{Visible: s.inspect(ctx, l) == filledDir && !s.hasOnlyDotfiles(ctx, l)}
+	if s.inspect(ctx, l) != filledDir {
+		return datastate.Contents{}
+	}
+	return datastate.Contents{Visible: !s.hasOnlyDotfiles(ctx, l), Names: datastate.NamesOf(s.sampleNames(ctx, l))}
 }
 
 // visibleAmong returns the data of the entries that have [LeftBehind.Visible] set.
@@ -58,7 +63,6 @@ func listsOnlyDotfiles(name string) bool {
 	defer dir.Close()
 
 	const namesPerRead = 64
-	isVisible := func(entry string) bool { return !strings.HasPrefix(entry, ".") && entry != "lost+found" }
 	for {
 		if names, err := dir.Readdirnames(namesPerRead); err != nil || slices.ContainsFunc(names, isVisible) {
 			return errors.Is(err, io.EOF)

@@ -29,6 +29,10 @@ type LeftBehind struct {
 	Quiet bool `json:"quiet,omitempty"`
 	// Visible is set if Data had visible entries at a stop, so that its dotfiles alone are not the data.
 	Visible bool `json:"visible,omitempty"`
+	// Lacks is a name that Data had at its top, and that its Replacement did not have at the edit. Data may be gone then.
+	// The program may create that name again, so its later presence says nothing.
+	Lacks       string           `json:"lacks,omitempty"`
+	Replacement poddata.Location `json:"replacement,omitempty"`
 }
 
 func (l LeftBehind) String() string {
@@ -39,10 +43,21 @@ func (l LeftBehind) String() string {
 	return fmt.Sprintf("%s no longer has %s at %s", l.Workload, what, l.Path)
 }
 
+// Message returns the fact that the entry's warning reports.
+func (l LeftBehind) Message() string {
+	if l.Lacks == "" {
+		return l.String()
+	}
+	return fmt.Sprintf("%s, and the new %s did not have %q, which the old one had", l, l.Replacement, l.Lacks)
+}
+
 // Remedy returns the remedy of the entry's warning. It advises an undo only if the old volume still has the data.
 func (l LeftBehind) Remedy(table datastate.Table) shellword.Remedy {
 	const end = "this warning ends once the edit has worked for a day"
 	switch {
+	case l.Lacks != "":
+		return "if the files are in a subdirectory or elsewhere, stop the application, and move them into place or correct the edit; " +
+			"otherwise nothing is needed, and " + end
 	case l.Moved && table[l.Data].WasEmptied():
 		return "that directory has only what the pods have written since it was emptied; save that if you need it; " + end
 	case l.Moved && l.Visible:
@@ -64,13 +79,24 @@ func (l LeftBehind) HasExpired(now time.Time, isGood bool, objects []manifest.Do
 // leftBehind returns [History.LeftBehind] after an edit whose moves leave data.
 func (e change) leftBehind(moves []move, isSame func(a, b poddata.Location) bool) []LeftBehind {
 	all := slices.Concat(e.LeftBehind, e.removedKeys())
+	for i, l := range all {
+		hasReplacement := func(c container) bool { return c.dataAt(l.Path) == l.Replacement }
+		if l.Lacks != "" && !slices.ContainsFunc(containersOf(e.After...), hasReplacement) {
+			all[i].Lacks, all[i].Replacement, all[i].Quiet = "", "", true // This edit corrects the earlier one.
+		}
+	}
+
 	for _, m := range moves {
 		l := LeftBehind{Workload: m.from.id.workload, Path: m.path, Data: m.data(), Since: time.Now(), Moved: m.isMoved, Quiet: m.isQuiet}
 		l.Visible = e.Table[l.Data].Contents.Visible
+		if m.lacks != "" {
+			l.Lacks, l.Replacement, l.Quiet = m.lacks, m.to[0].dataAt(m.path), false
+		}
 		// A removed container, such as a worker, leaves nothing behind if another has the data.
 		isInUse := len(m.to) == 0 && isMounted(e.After, l.Data)
 		if i := slices.IndexFunc(all, func(other LeftBehind) bool { return other.String() == l.String() }); i >= 0 {
-			all[i].Moved, all[i].Quiet, all[i].Visible = l.Moved, l.Quiet, l.Visible // the move began while the workload had no replicas
+			l.Since = all[i].Since // the move began while the workload had no replicas
+			all[i] = l
 		} else if !isInUse {
 			all = append(all, l)
 		}
@@ -138,14 +164,18 @@ func mountedKeys(docs []manifest.Document) []LeftBehind {
 	return keys
 }
 
-// Review returns the entries whose claim or directory still exists. It updates [LeftBehind.Quiet], because a program
-// may write its first file when it stops. Review may wait for a dead mount.
+// Review returns the entries whose claim or directory still exists, and those with [LeftBehind.Lacks]. It updates
+// [LeftBehind.Quiet], because a program may write its first file when it stops. Review may wait for a dead mount.
 func (c *Checker) Review(ctx context.Context, left []LeftBehind) (remaining []LeftBehind, _ error) {
 	volumes, err := c.readVolumes(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	for _, l := range left {
+		if l.Lacks != "" {
+			remaining = append(remaining, l)
+			continue
+		}
 		found := volumes.inspect(ctx, l.Data)
 		isPerPod := strings.Contains(string(l.Data), "$(") // no directory has the name of a subPathExpr
 		if l.Data == "" || (volumes.isBound(l.Data) && (isPerPod || found != absent)) {

@@ -114,8 +114,17 @@ type move struct {
 	isInner bool
 	// to has the successor. It is empty if the edit removes the container, and has several if a rename is ambiguous.
 	to []container
-	// isMoved and isQuiet are for [LeftBehind].
+	// The other fields are for [LeftBehind].
 	isMoved, isQuiet bool
+	lacks            string
+}
+
+// continued returns the possible loss of a move after which exactly one container runs the same image.
+func (m move) continued() (_ loss, ok bool) {
+	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
+		return loss{}, false
+	}
+	return loss{from: m.from, to: m.to[0], path: m.path}, true
 }
 
 func (m move) data() poddata.Location { return m.from.dataAt(m.path) }

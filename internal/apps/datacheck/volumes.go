@@ -30,6 +30,9 @@ import (
 // dirTimeout bounds the read of a host directory. An edit may be what moves an application off a dead mount.
 const dirTimeout = 15 * time.Second
 
+// lostAndFound is the directory that a new filesystem has.
+const lostAndFound = "lost+found"
+
 // contents is what the node can see at a location.
 type contents int
 
@@ -247,7 +250,7 @@ func readDir(name string) contents {
 	defer dir.Close()
 
 	switch names, err := dir.Readdirnames(2); {
-	case errors.Is(err, io.EOF), slices.Equal(names, []string{"lost+found"}):
+	case errors.Is(err, io.EOF), slices.Equal(names, []string{lostAndFound}):
 		return emptyDir
 	case err != nil:
 		return unknown

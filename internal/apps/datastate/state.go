@@ -9,6 +9,7 @@
 package datastate
 
 import (
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -59,6 +60,19 @@ type Entry struct {
 type Contents struct {
 	// Visible is set if it had entries other than dotfiles. It then counts as empty once it has only dotfiles.
 	Visible bool
+	// Names has some of the entries at its top, by which the files can be recognized after a move.
+	Names Names
+}
+
+// Names is a list of file names that can be compared with ==. Its separator is the slash, which no name contains.
+type Names string
+
+// NamesOf returns a list as Names.
+func NamesOf(list []string) Names { return Names(strings.Join(list, "/")) }
+
+// List is the inverse of [NamesOf].
+func (n Names) List() []string {
+	return strings.FieldsFunc(string(n), func(r rune) bool { return r == '/' })
 }
 
 // A Warning says which workload has started on an emptied directory, and when. The zero value is no warning.

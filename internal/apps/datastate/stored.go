@@ -1,6 +1,8 @@
 package datastate
 
 import (
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
@@ -14,6 +16,8 @@ type Stored struct {
 	MovedAway []poddata.Location `json:"movedAway,omitempty"`
 	Awaited   []poddata.Location `json:"awaitedStores,omitempty"`
 	Emptied   []StoredWarning    `json:"emptiedData,omitempty"`
+	// Names has [Contents.Names] for the locations of Stopped. 0.10.0 and earlier releases ignore the key.
+	Names map[poddata.Location]Names `json:"stoppedNames,omitempty"`
 }
 
 // A StoredWarning is the mark Emptied of one location.
@@ -25,6 +29,12 @@ type StoredWarning struct {
 // Stored returns the table as sorted lists.
 func (t Table) Stored() Stored {
 	s := Stored{Stopped: t.Watched(), Missed: t.in(Missed), Visible: t.Visible(), MovedAway: t.in(MovedAway), Awaited: t.Awaited()}
+	s.Names = map[poddata.Location]Names{}
+	for l, e := range t {
+		if e.Contents.Names != "" {
+			s.Names[l] = e.Contents.Names
+		}
+	}
 	for _, l := range t.Emptied() {
 		s.Emptied = append(s.Emptied, StoredWarning{Warning: t[l].Emptied, Data: l})
 	}
@@ -34,14 +44,9 @@ func (t Table) Stored() Stored {
 // Table is the inverse of [Table.Stored]. It omits the outdated entries that 0.10.0 left in its lists and ignored: those
 // of Missed and Visible that are not in Stopped, and those of MovedAway that are, because they are mounted again.
 func (s Stored) Table() Table {
-	found := Found{}
+	found, visible := Found{}, sets.New(s.Visible...)
 	for _, l := range s.Stopped {
-		found[l] = Contents{}
-	}
-	for _, l := range s.Visible {
-		if _, isStopped := found[l]; isStopped {
-			found[l] = Contents{Visible: true}
-		}
+		found[l] = Contents{Visible: visible.Has(l), Names: s.Names[l]}
 	}
 
 	var emptied []poddata.Location

@@ -30,7 +30,7 @@ func someLocations(random *rand.Rand) (locations []poddata.Location) {
 // TestTableSurvivesStorage stores the table after each event of random histories.
 func TestTableSurvivesStorage(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
-	events := []event{stop{}, stop{Contents{Visible: true}}, miss{}, release{}, moveAway{}, settle{}, await{}, arrive{}, warn{}, warn{someWarning()}}
+	events := []event{stop{}, stop{Contents{Visible: true, Names: NamesOf([]string{"a b", "c"})}}, miss{}, release{}, moveAway{}, settle{}, await{}, arrive{}, warn{}, warn{someWarning()}}
 
 	var table Table
 	for range propertyRuns {
