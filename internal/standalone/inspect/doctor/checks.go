@@ -13,7 +13,7 @@ import (
 var checks = []func(Host) Finding{
 	root, enclosure, kernel, pageSize, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
 	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, seLinux, userNamespaces, fuse,
-	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
+	memorySize, swap, inotify, pids, openFileLimit, dns, copyTools, otherRuntimes,
 }
 
 // Evaluate turns the facts about a host into findings. A check that does not apply to the host
@@ -243,6 +243,17 @@ func clockService(h Host) Finding {
 		return ok("time-service", "the clock is synchronized")
 	}
 	return Finding{"time-service", Note, "the clock is not synchronized", "timestamps drift, but a node still runs", "install chrony or systemd-timesyncd where there is a network"}
+}
+
+func copyTools(h Host) Finding {
+	if len(h.BusyBox) == 0 {
+		return Finding{}
+	}
+	return Finding{
+		"copy-tools", Warning, "BusyBox provides " + strings.Join(h.BusyBox, " and "),
+		"it drops ACLs, extended attributes and holes when a pool's volumes are moved, and in the copies that remedies print",
+		"install GNU's coreutils and tar before you move data",
+	}
 }
 
 func otherRuntimes(h Host) Finding {

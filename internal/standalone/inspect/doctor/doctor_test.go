@@ -56,6 +56,25 @@ func TestRemedyOfLargePages(t *testing.T) {
 	}
 }
 
+func TestBusyBoxApplets(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	if got := busyBoxApplets("cp"); len(got) > 0 {
+		t.Errorf("without any program: got %q", got)
+	}
+
+	for _, err := range []error{
+		os.WriteFile(dir+"/busybox", nil, 0o755), os.WriteFile(dir+"/own", nil, 0o755), os.Symlink("busybox", dir+"/cp"), os.Link(dir+"/busybox", dir+"/tar"),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, want := busyBoxApplets("cp", "tar", "own", "missing"), []string{"cp", "tar"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestEvaluate changes one fact of a healthy host and expects exactly one finding.
 func TestEvaluate(t *testing.T) {
 	for _, c := range []struct {
@@ -126,6 +145,7 @@ func TestEvaluate(t *testing.T) {
 		{"few processes", func(h *Host) { h.PIDs = 1000 }, "pids", Warning, "1000"},
 		{"the kernel's limit on open files", func(h *Host) { h.OpenFiles = 4096 }, "open-files", Warning, "4096"},
 		{"few open files", func(h *Host) { h.OpenFiles = 1024 }, "open-files", Warning, "1024"},
+		{"BusyBox", func(h *Host) { h.BusyBox = []string{"cp", "tar"} }, "copy-tools", Warning, "cp and tar"},
 		{"no DNS", func(h *Host) { h.Nameservers = nil }, "dns", Note, "no server"},
 		{"DNS stub", func(h *Host) { h.Nameservers = []string{"127.0.0.53"} }, "dns", Note, "127.0.0.53"},
 	} {

@@ -62,6 +62,7 @@ type Host struct {
 	PIDs             int64  // kernel.pid_max
 	OpenFiles        uint64 // the hard limit RLIMIT_NOFILE of the running agent, or else of this process
 	Nameservers      []string
+	BusyBox          []string // which of cp and tar are BusyBox; only Read sets it
 }
 
 // A Program is a binary that a node needs.
@@ -144,6 +145,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 		}
 	}
 	h.Neighbours = neighbours(cfg.Root)
+	h.BusyBox = busyBoxApplets("cp", "tar")
 	return h
 }
 

@@ -62,6 +62,22 @@ func probeHandlers(ctx context.Context, handlers []Program) (probed []Program) {
 	return probed
 }
 
+// busyBoxApplets returns those of some programs in PATH that are symlinks or hard links to BusyBox.
+func busyBoxApplets(names ...string) (applets []string) {
+	stat := func(name string) fs.FileInfo {
+		path, _ := exec.LookPath(name)
+		info, _ := os.Stat(path) // nil if the program is missing
+		return info
+	}
+	busyBox := stat("busybox")
+	for _, name := range names {
+		if os.SameFile(stat(name), busyBox) {
+			applets = append(applets, name)
+		}
+	}
+	return applets
+}
+
 func executable(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
