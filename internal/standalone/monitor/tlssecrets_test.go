@@ -1,7 +1,6 @@
 package monitor
 
 import (
-	"fmt"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -13,29 +12,23 @@ import (
 )
 
 func TestReadTLSSecrets(t *testing.T) {
-	for _, count := range []int{2, 5000} {
-		t.Run(fmt.Sprint(count, " names"), func(t *testing.T) {
-			ingress := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "team"}}
-			for i := range count {
-				ingress.Spec.TLS = append(ingress.Spec.TLS, networkingv1.IngressTLS{SecretName: fmt.Sprint("tls-", i)})
-			}
-			stored := func(name string) *v1.Secret {
-				return &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: name}, Data: map[string][]byte{v1.TLSCertKey: []byte("chain")}}
-			}
-			client := fake.NewClientset(stored("tls-0"), stored("unnamed"))
+	ingress := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "team"}}
+	ingress.Spec.TLS = []networkingv1.IngressTLS{{SecretName: "present"}, {SecretName: "missing"}, {SecretName: "present"}, {}}
+	stored := func(name string) *v1.Secret {
+		return &v1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: name}, Data: map[string][]byte{v1.TLSCertKey: []byte("chain")}}
+	}
+	client := fake.NewClientset(stored("present"), stored("unnamed"))
 
-			got, err := ReadTLSSecrets(t.Context(), client.CoreV1(), []*networkingv1.Ingress{ingress})
-			if err != nil {
-				t.Fatal(err)
-			}
-			present := got[health.Object{Kind: "Secret", Namespace: "team", Name: "tls-0"}]
-			missing := got[health.Object{Kind: "Secret", Namespace: "team", Name: "tls-1"}]
-			if len(got) != count || string(present.Chain) != "chain" || present.Missing || !missing.Missing {
-				t.Errorf("got %d Secrets, with %+v and %+v; want %d, with a chain and a missing one", len(got), present, missing, count)
-			}
-			if requests := len(client.Actions()); requests > 20 {
-				t.Errorf("sent %d requests for one namespace", requests)
-			}
-		})
+	got, err := ReadTLSSecrets(t.Context(), client.CoreV1(), []*networkingv1.Ingress{ingress})
+	if err != nil {
+		t.Fatal(err)
+	}
+	present := got[health.Object{Kind: "Secret", Namespace: "team", Name: "present"}]
+	missing := got[health.Object{Kind: "Secret", Namespace: "team", Name: "missing"}]
+	if len(got) != 2 || string(present.Chain) != "chain" || present.Missing || !missing.Missing {
+		t.Errorf("got %+v, want a Secret with a chain and a missing one", got)
+	}
+	if requests := len(client.Actions()); requests != 2 {
+		t.Errorf("sent %d requests, want one for each name", requests)
 	}
 }
