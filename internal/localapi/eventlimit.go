@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,7 +16,6 @@ import (
 	core "k8s.io/kubernetes/pkg/apis/core"
 	coreconversion "k8s.io/kubernetes/pkg/apis/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/eventtext"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -25,6 +25,9 @@ const (
 	eventsPerHour = 5000
 	eventBytes    = 2 << 10
 )
+
+// maxEventMessage is the length of the longest message in bytes. It has room for the 10 KiB of a probe's output.
+const maxEventMessage = 16 << 10
 
 // eventLimitPlugin keeps a namespace from filling the store with Events. No ResourceQuota counts them,
 // and the API accepts a message of 1 MiB.
@@ -43,9 +46,19 @@ func (*eventLimitPlugin) Handles(op admission.Operation) bool {
 func (*eventLimitPlugin) Admit(_ context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	// The API validates an Event with a time: its message is short, and cannot change.
 	if event, ok := a.GetObject().(*core.Event); ok && event.EventTime.IsZero() {
-		event.Message = eventtext.Shorten(event.Message)
+		event.Message = shortenMessage(event.Message)
 	}
 	return nil
+}
+
+// shortenMessage removes the middle of a long message. The end often has the cause.
+func shortenMessage(message string) string {
+	if len(message) <= maxEventMessage {
+		return message
+	}
+	const gap = "…"
+	const part = (maxEventMessage - len(gap)) / 2
+	return strings.ToValidUTF8(message[:part]+gap+message[len(message)-part:], "")
 }
 
 // Validate limits the Events of limited users.

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/eventtext"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -30,7 +29,7 @@ func testEventLimit(t *testing.T, s *Server) {
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{Name: "long", Finalizers: []string{"example.com/keep"}},
 		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: "web"},
-		Message:        strings.Repeat("x", 2*eventtext.MaxBytes),
+		Message:        strings.Repeat("x", 2*maxEventMessage),
 	}
 	if _, err := limited.CoreV1().Events(namespace).Create(t.Context(), event, metav1.CreateOptions{}); !apierrors.IsForbidden(err) {
 		t.Errorf("with a finalizer: got %v, want it forbidden", err)
@@ -38,7 +37,7 @@ func testEventLimit(t *testing.T, s *Server) {
 	event.Finalizers = nil
 	stored, err := clientFor(t, s.AdminConfig()).CoreV1().Events(namespace).Create(t.Context(), event, metav1.CreateOptions{})
 	testkit.Must(t, err)
-	if len(stored.Message) > eventtext.MaxBytes {
+	if len(stored.Message) > maxEventMessage {
 		t.Errorf("stored a message of %d bytes", len(stored.Message))
 	}
 

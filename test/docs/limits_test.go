@@ -57,7 +57,7 @@ var limitConstants = map[string]string{
 	"connections of one address to the kubelet":             "internal/kubelet/server maxConnections",
 	"headers and body of a request to the kubelet":          "internal/kubelet/server maxHeaderBytes maxBodyBytes",
 
-	"message of an Event":                                "internal/kube/eventtext MaxBytes",
+	"message of an Event on a standalone node":           "internal/localapi maxEventMessage",
 	"pods, containers and volumes in a kubelet's report": "internal/metricsserver/nodeclient maxItems",
 	"one pod in a kubelet's Summary":                     "internal/metricsserver/nodeclient maxObjectBytes",
 	"claims of one node with a history of usage":         "internal/metricsserver/history maxVolumes",
