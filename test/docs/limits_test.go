@@ -60,7 +60,6 @@ var limitConstants = map[string]string{
 	"message of an Event on a standalone node":           "internal/localapi maxEventMessage",
 	"pods, containers and volumes in a kubelet's report": "internal/metricsserver/nodeclient maxItems",
 	"one pod in a kubelet's Summary":                     "internal/metricsserver/nodeclient maxObjectBytes",
-	"claims of one node with a history of usage":         "internal/metricsserver/history maxVolumes",
 }
 
 var (

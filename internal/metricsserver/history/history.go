@@ -21,10 +21,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// maxVolumes bounds the histories that one node can create. Claims are named by kubelets and
-// outlive their pods, so the inventory does not bound them.
-const maxVolumes = 2048
-
 // A Recorder is a store.Observer that records the history of the pods in an inventory, of their
 // volumes and of nodes.
 type Recorder struct {
@@ -44,15 +40,11 @@ type key struct{ namespace, name string }
 type node struct {
 	usage usage
 	fs    filesystem
-	// volumes counts the volumes whose reporter is this node; see maxVolumes.
-	volumes int
 }
 
 // A volume is the history of a claim. It continues when another pod mounts the claim.
 type volume struct {
 	fs filesystem
-	// reporter is the node that first reported the volume.
-	reporter *node
 	// shared is set if the volume shares a filesystem with the node or with an earlier volume. That history
 	// then forecasts when this volume is full.
 	shared *filesystem
@@ -93,7 +85,7 @@ func (r *Recorder) Stored(name string, snapshot *store.Snapshot, storage *store.
 		for i := range storage.Pods {
 			p := &storage.Pods[i]
 			if len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
-				r.addVolumesLocked(n, p, &shared)
+				r.addVolumesLocked(p, &shared)
 			}
 		}
 	}
@@ -123,18 +115,17 @@ func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
 	p.add(&o, sampled)
 }
 
-func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, shared *sharing) {
+func (r *Recorder) addVolumesLocked(p *store.PodDisk, shared *sharing) {
 	for i := range p.Volumes {
 		measured := &p.Volumes[i]
 		k := key{p.Namespace, measured.Claim}
 		v := r.volumes[k]
 		if v == nil {
-			if reporter.volumes >= maxVolumes || measured.UsedBytes == store.Unknown {
+			if measured.UsedBytes == store.Unknown {
 				continue
 			}
-			v = &volume{reporter: reporter}
+			v = &volume{}
 			r.volumes[key{strings.Clone(k.namespace), strings.Clone(k.name)}] = v // The names share the memory of a kubelet's response.
-			reporter.volumes++
 		}
 		v.fs.addVolume(measured, shared.disk.Received)
 		v.shared = shared.historyOf(&measured.Filesystem, &v.fs)
@@ -165,7 +156,6 @@ func (r *Recorder) sweepLocked(now int64) {
 	for k, v := range r.volumes {
 		if v.fs.used.end < now-buckets*step {
 			delete(r.volumes, k)
-			v.reporter.volumes--
 		}
 	}
 	if r.persistence != nil {

@@ -244,16 +244,17 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-func TestVolumesAreBounded(t *testing.T) {
+func TestVolumesExpire(t *testing.T) {
+	const claims = 3000
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig()
 		r.known.Put(partial("db", "1"))
 		r.measure("unknown", "stray", 1, 1)
-		for i := range maxVolumes + 10 {
+		for i := range claims {
 			r.measure("db", fmt.Sprint(i), 1, 1)
 		}
-		if len(r.volumes) != maxVolumes || r.Volume("ns", "stray", hour()) != nil {
-			t.Errorf("%d volumes, want %d of known pods", len(r.volumes), maxVolumes)
+		if len(r.volumes) != claims || r.Volume("ns", "stray", hour()) != nil {
+			t.Errorf("%d volumes, want %d of known pods", len(r.volumes), claims)
 		}
 		time.Sleep(30 * time.Minute)
 		if r.measure("db", "0", 3, 1); r.Volume("ns", "0", hour()).Used.Peak != 3 || r.Volume("ns", "1", hour()).Used.Peak != 1 {

@@ -147,12 +147,7 @@ func (r *Recorder) restoredLocked(e *archive.Entry) quantities {
 	case kindNode:
 		return n.quantities()
 	case kindClaim:
-		v := ensure(r.volumes, key{k.Namespace, k.Name})
-		if v.reporter == nil {
-			v.reporter = n
-			n.volumes++
-		}
-		return v.quantities()
+		return ensure(r.volumes, key{k.Namespace, k.Name}).quantities()
 	}
 
 	usages := r.persistence.workloads
