@@ -41,8 +41,6 @@ var limitConstants = map[string]string{
 	"pending pods of a controller":                                    "internal/localapi maxBacklog",
 	"replicas of a StatefulSet with claim templates":                  "internal/apps/writers maxReplicas",
 
-	"files in a pod's `configMap`, `secret`, `downwardAPI` and `projected` volumes": "internal/kubelet/model/podvolumes maxPodContent",
-
 	"length of a path in a volume":      "internal/linux/treetar maxPath",
 	"apparent size of a claim's files":  "internal/backup/upload maxApparentBytes maxApparentRatio",
 	"list of the volumes in one backup": "internal/backup/catalog MaxTagBytes",

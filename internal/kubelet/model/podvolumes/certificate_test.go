@@ -38,7 +38,7 @@ func TestPodCertificate(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			v := projected(nil, other, v1.VolumeProjection{PodCertificate: &tt.source})
-			got, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, tt.api, Host{})
+			got, err := Resolve(t.Context(), pod(nil, v), &v, tt.api, Host{})
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) || !errors.Is(err, ErrWaiting) {
 					t.Errorf("err = %v", err)
@@ -57,7 +57,7 @@ func TestPodCertificate(t *testing.T) {
 	t.Run("for the user that the pod runs as", func(t *testing.T) {
 		runAs := func(p *v1.Pod) { p.Spec.SecurityContext = &v1.PodSecurityContext{RunAsUser: new(int64(1000))} }
 		v := projected(nil, other, v1.VolumeProjection{PodCertificate: &v1.PodCertificateProjection{KeyPath: "key"}})
-		got, err := new(PodResolver).Resolve(t.Context(), pod(runAs, v), &v, issued, Host{})
+		got, err := Resolve(t.Context(), pod(runAs, v), &v, issued, Host{})
 		if f := got.Files["key"]; err != nil || f.Mode != 0o600 || f.UID == nil || *f.UID != 1000 {
 			t.Errorf("%+v, %v", f, err)
 		}

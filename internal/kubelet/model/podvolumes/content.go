@@ -6,27 +6,12 @@ import (
 	"io/fs"
 	"maps"
 	"path"
-	"strings"
+	"unsafe"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
-
-const (
-	// maxPodContent limits the files in all ConfigMap, Secret, downward API and projected volumes of a pod. A small
-	// pod can refer to a large object thousands of times, and the pod's memory limit does not cover what the kubelet
-	// writes to a tmpfs.
-	maxPodContent = 128 << 20
-	pageBytes     = 4 << 10
-	inodeBytes    = 1 << 10
-)
-
-// fileCost estimates the memory that a file occupies in a tmpfs: whole pages, and an inode for each path element.
-func fileCost(name string, data []byte) int {
-	pages := (len(data) + pageBytes - 1) / pageBytes
-	return pages*pageBytes + (1+strings.Count(name, "/"))*inodeBytes
-}
 
 // content collects the files of one volume.
 type content struct {
@@ -34,11 +19,7 @@ type content struct {
 	hasFSGroup bool   // the pod has an fsGroup, which needs read permission
 	mode       *int32 // default mode of the files; nil means 0644
 	user       *int64 // default owner of the files; may be nil
-	used       int    // the [fileCost] of the pod's files so far, including overwritten files
 }
-
-// tooLarge reports whether the pod's files exceed the limit. A loop that adds files must then stop.
-func (c *content) tooLarge() bool { return c.used > maxPodContent }
 
 // put adds a file. As upstream, a later source of a projected volume overwrites an earlier source's
 // file.
@@ -56,15 +37,14 @@ func (c *content) put(name string, data []byte, mode *int32, user *int64) {
 	if user == nil {
 		user = c.user
 	}
-	name = path.Clean(name)
-	c.used += fileCost(name, data)
-	c.files[name] = atomicdir.File{Data: data, Mode: bits, UID: user}
+	c.files[path.Clean(name)] = atomicdir.File{Data: data, Mode: bits, UID: user}
 }
 
-// files returns the files of a content volume, and the mount points in it.
-func (r resolver) files(ctx context.Context) (_ map[string]atomicdir.File, nested []string, err error) {
-	c := &content{files: map[string]atomicdir.File{}, used: r.shared.used}
+// files returns the files of a content volume.
+func (r resolver) files(ctx context.Context) (map[string]atomicdir.File, error) {
+	c := &content{files: map[string]atomicdir.File{}}
 	c.hasFSGroup = r.pod.Spec.SecurityContext != nil && r.pod.Spec.SecurityContext.FSGroup != nil
+	var err error
 	switch v := r.volume; {
 	case v.ConfigMap != nil:
 		c.mode = v.ConfigMap.DefaultMode
@@ -83,24 +63,13 @@ func (r resolver) files(ctx context.Context) (_ map[string]atomicdir.File, neste
 		c.user = v.Projected.DefaultUser
 		err = r.projected(ctx, c, v.Projected.Sources)
 	}
-	nested = c.nestedMountpoints(r.pod, r.volume.Name)
-	if c.tooLarge() {
-		return nil, nil, fmt.Errorf("%s: the files of the pod's configMap, secret, downwardAPI and projected volumes exceed the limit of %d MiB", Describe(r.volume.Name), maxPodContent>>20)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	r.shared.used = c.used // A volume that fails keeps its old files but is not charged, so that the later volumes are still updated.
-	return c.files, nested, nil
+	return c.files, err
 }
 
 // projected collects the files of every source and reports all errors together. As upstream, it skips an empty source.
 func (r resolver) projected(ctx context.Context, c *content, sources []v1.VolumeProjection) error {
 	var errs []error
 	for i, source := range sources {
-		if c.tooLarge() {
-			break
-		}
 		switch {
 		case source.ConfigMap != nil:
 			errs = append(errs, r.configMap(ctx, c, source.ConfigMap.Name, source.ConfigMap.Items, source.ConfigMap.Optional))
@@ -127,24 +96,13 @@ func (r resolver) configMap(ctx context.Context, c *content, name string, items 
 	if err != nil {
 		return r.waiting(RefConfigMap, name, err)
 	}
-	return r.keys(c, Ref{RefConfigMap, r.pod.Namespace, name}, r.shared.configMapData(name, object), items, opt)
-}
-
-// configMapData returns the keys of a ConfigMap as bytes. It copies them only once for the pod.
-func (p *PodResolver) configMapData(name string, object *v1.ConfigMap) map[string][]byte {
-	if data, ok := p.configMaps[name]; ok {
-		return data
-	}
 	data := make(map[string][]byte, len(object.Data)+len(object.BinaryData))
 	for key, value := range object.Data {
-		data[key] = []byte(value)
+		// A pod can mount one ConfigMap many times, so its files share the object's memory. They are only read.
+		data[key] = unsafe.Slice(unsafe.StringData(value), len(value))
 	}
 	maps.Copy(data, object.BinaryData)
-	if p.configMaps == nil {
-		p.configMaps = map[string]map[string][]byte{}
-	}
-	p.configMaps[name] = data
-	return data
+	return r.keys(c, Ref{RefConfigMap, r.pod.Namespace, name}, data, items, opt)
 }
 
 func (r resolver) secret(ctx context.Context, c *content, name string, items []v1.KeyToPath, opt *bool) error {
@@ -162,9 +120,6 @@ func (r resolver) secret(ctx context.Context, c *content, name string, items []v
 func (r resolver) keys(c *content, ref Ref, data map[string][]byte, items []v1.KeyToPath, opt *bool) error {
 	if len(items) == 0 {
 		for key, value := range data {
-			if c.tooLarge() {
-				break
-			}
 			c.put(key, value, nil, nil)
 		}
 		return nil

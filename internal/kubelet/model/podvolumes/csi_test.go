@@ -83,7 +83,7 @@ func TestResolveCSI(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := new(PodResolver).Resolve(t.Context(), p, &v1.Volume{Name: "v", VolumeSource: tt.source}, objects, tt.host)
+			got, err := Resolve(t.Context(), p, &v1.Volume{Name: "v", VolumeSource: tt.source}, objects, tt.host)
 			got.Claim, got.PV = nil, nil
 			tt.want.Name, tt.want.PodUID = "v", p.UID
 			tt.want.Pod, tt.want.CSI.ServiceAccount = types.NamespacedName{Namespace: p.Namespace, Name: p.Name}, "sa"

@@ -15,9 +15,6 @@ import (
 func (r resolver) downward(c *content, items []v1.DownwardAPIVolumeFile) error {
 	var errs []error
 	for _, item := range items {
-		if c.tooLarge() {
-			break
-		}
 		var value string
 		var err error
 		switch {

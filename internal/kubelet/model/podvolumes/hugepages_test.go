@@ -50,7 +50,7 @@ func TestHugePages(t *testing.T) {
 			if tt.limit != "" {
 				v.EmptyDir.SizeLimit = new(resource.MustParse(tt.limit))
 			}
-			got, err := new(PodResolver).Resolve(t.Context(), pod(tt.change, v), &v, objects, Host{})
+			got, err := Resolve(t.Context(), pod(tt.change, v), &v, objects, Host{})
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) {
 					t.Errorf("err = %v, want %q", err, tt.err)

@@ -2,7 +2,7 @@
 // the API objects they refer to and the files they contain. The volume manager plans with these
 // types and the volume plugins act on them.
 //
-// Everything here but [PodResolver] is a value or a pure function, and is safe for concurrent use.
+// Everything here is a value or a pure function, and is safe for concurrent use.
 package podvolumes
 
 import (
@@ -150,22 +150,17 @@ func KindOf(v *v1.Volume) (kind Kind, ok bool) {
 }
 
 // nestedMountpoints returns the subdirectories of a volume on which containers mount other volumes.
-// The runtime cannot create them in a read-only volume, so they must exist beforehand. Their number can be
-// quadratic in the number of mounts, so they count as content, and the result is nil if that becomes too large.
-func (c *content) nestedMountpoints(pod *v1.Pod, volume string) []string {
+// The runtime cannot create them in a read-only volume, so they must exist beforehand.
+func nestedMountpoints(pod *v1.Pod, volume string) []string {
 	var dirs []string
-	for container := range allContainers(pod) {
-		for _, own := range container.VolumeMounts {
+	for c := range allContainers(pod) {
+		for _, own := range c.VolumeMounts {
 			if own.Name != volume || own.SubPath != "" || own.SubPathExpr != "" {
 				continue
 			}
-			for _, other := range container.VolumeMounts {
+			for _, other := range c.VolumeMounts {
 				if dir, below := relative(own.MountPath, other.MountPath); below {
 					dirs = append(dirs, dir)
-					c.used += fileCost(dir, nil)
-				}
-				if c.tooLarge() {
-					return nil
 				}
 			}
 		}

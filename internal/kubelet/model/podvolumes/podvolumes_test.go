@@ -174,7 +174,7 @@ func TestResolveFiles(t *testing.T) {
 	host := Host{Allocatable: v1.ResourceList{v1.ResourceCPU: resource.MustParse("4")}}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := new(PodResolver).Resolve(t.Context(), pod(tt.pod, tt.volume), &tt.volume, objects, host)
+			got, err := Resolve(t.Context(), pod(tt.pod, tt.volume), &tt.volume, objects, host)
 			if tt.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.wantErr) || errors.Is(err, ErrWaiting) != tt.waiting {
 					t.Errorf("err = %v (waiting %v), want %q", err, errors.Is(err, ErrWaiting), tt.wantErr)
@@ -346,7 +346,7 @@ func TestResolveDisk(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			v := v1.Volume{Name: "v", VolumeSource: tt.source}
-			got, err := new(PodResolver).Resolve(t.Context(), pod(tt.pod, v), &v, tt.objects, host)
+			got, err := Resolve(t.Context(), pod(tt.pod, v), &v, tt.objects, host)
 			if tt.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.wantErr) {
 					t.Errorf("err = %v, want %q", err, tt.wantErr)
@@ -400,7 +400,7 @@ func TestResolveOnStandaloneNode(t *testing.T) {
 
 			v := v1.Volume{Name: "v", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}
 			objects := api{"PersistentVolumeClaim ns/c": claim, "PersistentVolume pv": pv}
-			got, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, objects, Host{Standalone: true, EnforceReadOnlyMany: true})
+			got, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{Standalone: true, EnforceReadOnlyMany: true})
 			if err != nil || got.ReadOnly != test.readOnly || got.GrowTo != test.growTo {
 				t.Errorf("got ReadOnly %t, GrowTo %d, %v; want %t, %d", got.ReadOnly, got.GrowTo, err, test.readOnly, test.growTo)
 			}
@@ -432,7 +432,7 @@ func TestProjectedSources(t *testing.T) {
 		t.Errorf("the API has %d kinds of sources, but projected handles 6", got)
 	}
 	v := projected(nil, v1.VolumeProjection{})
-	if got, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, api{}, Host{}); err != nil || len(got.Files) != 0 {
+	if got, err := Resolve(t.Context(), pod(nil, v), &v, api{}, Host{}); err != nil || len(got.Files) != 0 {
 		t.Errorf("got %v, %v; want an empty volume", got.Files, err)
 	}
 }
@@ -443,7 +443,7 @@ func TestIsMissing(t *testing.T) {
 		configMap("absent", nil),
 		configMap("c", func(s *v1.ConfigMapVolumeSource) { s.Items = []v1.KeyToPath{{Key: "absent"}} }),
 	} {
-		_, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, objects, Host{})
+		_, err := Resolve(t.Context(), pod(nil, v), &v, objects, Host{})
 		if waiting := Waiting(err); len(waiting) != 1 || !waiting[0].IsMissing() {
 			t.Errorf("%v does not count as missing", err)
 		}
@@ -482,10 +482,10 @@ func TestNestedMountpoints(t *testing.T) {
 			{Name: "v", MountPath: "/etc/app"}, {Name: "w", MountPath: "/etc/app/sub/"}, {Name: "w", MountPath: "/etc/app2"}, {Name: "x", MountPath: "/etc/app/sub/deep"}, {Name: "x", MountPath: "/other"},
 		}
 	})
-	if diff := cmp.Diff(new(content).nestedMountpoints(p, "v"), []string{"sub", "sub/deep"}); diff != "" {
+	if diff := cmp.Diff(nestedMountpoints(p, "v"), []string{"sub", "sub/deep"}); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
-	if got := new(content).nestedMountpoints(p, "x"); got != nil {
+	if got := nestedMountpoints(p, "x"); got != nil {
 		t.Errorf("x: %v", got)
 	}
 }

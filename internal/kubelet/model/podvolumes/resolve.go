@@ -58,20 +58,13 @@ type Host struct {
 	EnforceReadOnlyMany bool
 }
 
-// A PodResolver resolves the volumes of one pod, each of them once, and limits the total size of their files.
-// The zero value is ready for use. It is not safe for concurrent use.
-type PodResolver struct {
-	used       int                          // the [fileCost] of the volumes resolved so far
-	configMaps map[string]map[string][]byte // data by ConfigMap name, which all volumes share
-}
-
 // Resolve resolves a pod's volume against the API objects that it refers to. The error matches
 // ErrWaiting if an object is missing, not ready or unavailable.
-func (p *PodResolver) Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, host Host) (Volume, error) {
+func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, host Host) (Volume, error) {
 	if err := Supported(v); err != nil {
 		return Volume{}, fmt.Errorf("%s: %w", Describe(v.Name), err)
 	}
-	r := resolver{pod, v, objects, host, p}
+	r := resolver{pod, v, objects, host}
 	kind, _ := KindOf(v)
 	out := Volume{ID: ID{Kind: kind, Dir: v.Name}, Name: v.Name, Pod: types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}, PodUID: pod.UID}
 	if sc := pod.Spec.SecurityContext; sc != nil {
@@ -102,12 +95,12 @@ func (p *PodResolver) Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, ob
 		return r.claim(ctx, out)
 	}
 
-	files, nested, err := r.files(ctx)
+	files, err := r.files(ctx)
 	if err != nil {
 		return Volume{}, err
 	}
 	out.Files = files
-	out.Nested = nested
+	out.Nested = nestedMountpoints(pod, v.Name)
 	return out, nil
 }
 
@@ -117,7 +110,6 @@ type resolver struct {
 	volume  *v1.Volume
 	objects Objects
 	host    Host
-	shared  *PodResolver
 }
 
 // waiting returns a [WaitingError] for the named object, with the cause err.

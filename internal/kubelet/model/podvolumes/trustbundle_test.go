@@ -78,7 +78,7 @@ func TestTrustBundle(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			v := projected(nil, v1.VolumeProjection{ClusterTrustBundle: &tt.source})
-			got, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, tt.objects, Host{})
+			got, err := Resolve(t.Context(), pod(nil, v), &v, tt.objects, Host{})
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, ErrWaiting) != tt.waits {
 					t.Errorf("err = %v, want %q; waits: %v", err, tt.err, errors.Is(err, ErrWaiting))
@@ -95,7 +95,7 @@ func TestTrustBundle(t *testing.T) {
 		source := named("plain", false)
 		source.User = new(int64(1001))
 		v := projected(nil, v1.VolumeProjection{ClusterTrustBundle: &source})
-		got, err := new(PodResolver).Resolve(t.Context(), pod(nil, v), &v, bundles, Host{})
+		got, err := Resolve(t.Context(), pod(nil, v), &v, bundles, Host{})
 		if f := got.Files["ca.pem"]; err != nil || f.Mode != 0o600 || f.UID == nil || *f.UID != 1001 {
 			t.Errorf("%+v, %v", f, err)
 		}

@@ -2,7 +2,7 @@
 // mounted volume and records the result in the claim's status.
 //
 // As upstream, status.allocatedResourceStatuses says whether the controller or the node acts next;
-// podvolumes.PodResolver reads it. There is no other state, so an interrupted expansion starts again
+// podvolumes.Resolve reads it. There is no other state, so an interrupted expansion starts again
 // after a restart.
 //
 // The package starts no goroutines, and an Expander is safe for concurrent use.

@@ -232,14 +232,13 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
 	host := m.cfg.Host()
-	var resolver podvolumes.PodResolver
 	var all []resolution
 	for _, v := range podvolumes.Used(pod) {
 		if podvolumes.ByRuntime(v) {
 			continue
 		}
 		start := time.Now()
-		volume, err := resolver.Resolve(ctx, pod, v, m.cfg.Objects, host)
+		volume, err := podvolumes.Resolve(ctx, pod, v, m.cfg.Objects, host)
 		if err != nil {
 			kind, declared := podvolumes.KindOf(v)
 			if declared { // Upstream reads a ConfigMap or a Secret as part of the mount.
