@@ -23,35 +23,16 @@ type privateKey struct {
 // newKey generates a projection's key. Generation cannot be interrupted and may take seconds, so the node runs one
 // at a time. Each pod has at most one place in the queue, so a pod with many sources cannot starve other pods.
 func (m *Manager) newKey(ctx context.Context, p *projection) (privateKey, error) {
-	if err := p.turn.acquire(ctx); err != nil {
+	if err := p.turn.Acquire(ctx, 1); err != nil {
 		return privateKey{}, err
 	}
-	defer p.turn.release()
-	if err := m.generating.acquire(ctx); err != nil {
+	defer p.turn.Release(1)
+	if err := m.generating.Acquire(ctx, 1); err != nil {
 		return privateKey{}, err
 	}
-	defer m.generating.release()
+	defer m.generating.Release(1)
 	return m.generateKey(p.source.KeyType)
 }
-
-// A semaphore admits one holder at a time, in the order of arrival.
-type semaphore chan struct{}
-
-func newSemaphore() semaphore { return make(semaphore, 1) }
-
-func (s semaphore) acquire(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	select {
-	case s <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s semaphore) release() { <-s }
 
 // generateKey generates a key of one of the API's key types.
 func generateKey(keyType string) (privateKey, error) {

@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
@@ -59,13 +60,13 @@ type Manager struct {
 	cfg         Config
 	wake        notify.Signal // pending is not empty
 	generateKey func(keyType string) (privateKey, error)
-	generating  semaphore // held while a key is generated
+	generating  *semaphore.Weighted // held while a key is generated
 
 	mu struct {
 		sync.Mutex
 		projections map[key]*projection
-		turns       map[types.UID]semaphore // by pod
-		pending     []*projection           // projections that Run has not started yet
+		turns       map[types.UID]*semaphore.Weighted // by pod
+		pending     []*projection                     // projections that Run has not started yet
 		subscribers []func(types.UID)
 	}
 }
@@ -88,8 +89,8 @@ type key struct {
 // The previous certificate is served during a renewal. Manager.mu guards the fields below source.
 type projection struct {
 	key
-	owner  *v1.Pod   // the pod that has the volume
-	turn   semaphore // held by the one projection of the pod that holds or waits for Manager.generating
+	owner  *v1.Pod             // the pod that has the volume
+	turn   *semaphore.Weighted // held by the one projection of the pod that holds or waits for Manager.generating
 	source *v1.PodCertificateProjection
 
 	released bool               // Release has been called for the pod
@@ -102,9 +103,9 @@ type projection struct {
 // New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	cfg.MaxRetry = cmp.Or(cfg.MaxRetry, time.Minute)
-	m := &Manager{cfg: cfg, wake: notify.NewSignal(), generateKey: generateKey, generating: newSemaphore()}
+	m := &Manager{cfg: cfg, wake: notify.NewSignal(), generateKey: generateKey, generating: semaphore.NewWeighted(1)}
 	m.mu.projections = map[key]*projection{}
-	m.mu.turns = map[types.UID]semaphore{}
+	m.mu.turns = map[types.UID]*semaphore.Weighted{}
 	return m
 }
 
@@ -161,7 +162,7 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 	p := m.mu.projections[k]
 	if p == nil {
 		if m.mu.turns[pod.UID] == nil {
-			m.mu.turns[pod.UID] = newSemaphore()
+			m.mu.turns[pod.UID] = semaphore.NewWeighted(1)
 		}
 		p = &projection{key: k, owner: pod, turn: m.mu.turns[pod.UID], source: source}
 		m.mu.projections[k] = p
