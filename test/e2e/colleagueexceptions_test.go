@@ -17,7 +17,7 @@ const (
 	exceptHelmChart  = "The account can test the release of a HelmChart, but cannot upgrade it, roll it back or uninstall it."
 	exceptSameName   = "A HelmChart replaces the account's release of the same name, and its history, instead of upgrading it."
 	exceptUnread     = "If the account's `helm upgrade` renames a workload, the new pod can start before the old one has stopped, as in a cluster."
-	exceptConnection = "The node downloads from the account's Service only by a name with `.svc`."
+	exceptConnection = "The node's own requests bypass the ports that the account publishes, and a HelmChart must name the account's Service with `.svc`."
 	exceptLimits     = "The size of the account's objects and the amount of its Events are limited."
 )
 
