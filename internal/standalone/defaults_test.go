@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -95,6 +96,23 @@ func TestClaimsLogPaths(t *testing.T) {
 		e := &environment{cfg: nodeconfig.Config{StandardPaths: test.setting}, in: &instance.Instance{Root: test.root}}
 		if got := e.claimsLogPaths(); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestWaitForDevices(t *testing.T) {
+	for name, test := range map[string]struct {
+		generation int
+		setting    *bool
+		want       volumeplugin.DevicePolicy
+	}{
+		"new node":                 {instance.DefaultsOf0110, nil, volumeplugin.AwaitDevices},
+		"upgraded node":            {instance.DefaultsOf090, nil, volumeplugin.AwaitSeenDevices},
+		"an upgraded node opts in": {instance.DefaultsOf090, new(true), volumeplugin.AwaitDevices},
+	} {
+		e := &environment{cfg: nodeconfig.Config{WaitForDevices: test.setting}, in: &instance.Instance{Defaults: test.generation}}
+		if got := e.devicePolicy(); got != test.want {
+			t.Errorf("%s: got the policy %d, want %d", name, got, test.want)
 		}
 	}
 }

@@ -397,13 +397,13 @@ func (h *homeServer) down() {
 }
 
 // wantNoMounts wants that nothing is mounted below the root directory.
-func (h *homeServer) wantNoMounts() {
-	h.t.Helper()
+func (n *node) wantNoMounts() {
+	n.t.Helper()
 	mounts, err := mounttable.Read(nil)
-	testkit.Must(h.t, err)
+	testkit.Must(n.t, err)
 	for _, m := range mounts {
-		if strings.HasPrefix(m.Mountpoint, h.root+"/") {
-			h.t.Fatalf("%s is still mounted", m.Mountpoint)
+		if strings.HasPrefix(m.Mountpoint, n.root+"/") {
+			n.t.Fatalf("%s is still mounted", m.Mountpoint)
 		}
 	}
 }

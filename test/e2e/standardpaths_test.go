@@ -115,6 +115,14 @@ func TestStandardPaths(t *testing.T) {
 		got, err := os.ReadFile("/var/lib/kubelet/plugins/example/volumes/handle-disk/file")
 		return errors.Join(err, containsAll(string(got), "hello"))
 	})
+	n.kubectl("exec", "user", "--", "touch", "/disk/kept")
+	n.holdfast("down")
+	n.wantNoMounts()
+	n.up()
+	n.eventually("the driver has mounted the volume again", func() error {
+		_, err := n.tryKubectl("", "exec", "user", "--", "ls", "/disk/kept")
+		return err
+	})
 	n.kubectl("delete", "pod", "user", "--timeout=3m")
 
 	n.holdfast("uninstall", "--yes")

@@ -157,3 +157,14 @@ func TestPathInsideAHostDirectory(t *testing.T) {
 	h.query.Claims = []string{site + "/tyop"}
 	backuphost.WantError(t, h.overwrite(h.query.Claims...), "check the path")
 }
+
+func TestFormerPaths(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testkit.Must(t, err)
+	testkit.Must(t, os.Mkdir(dir+"/photos", 0o755))
+	testkit.Must(t, os.Symlink("photos", dir+"/link"))
+	backups := []catalog.Entry{{Volumes: []string{"default/db", dir, dir + "/link", dir + "/gone"}}, {Volumes: []string{dir + "/photos"}}}
+	if got, want := formerPaths(t.Context(), backups, []string{dir + "/photos"}), []string{dir + "/link"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
