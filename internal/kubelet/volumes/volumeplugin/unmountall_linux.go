@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
 // flushTimeout is how long UnmountAll waits for a filesystem to write its data. A server or a driver may be gone.
@@ -31,19 +32,17 @@ func UnmountAll(ctx context.Context, dir string) error {
 		return err
 	}
 
-	// The pods' mounts come first, because they are bind mounts of the disks that all pods share. The other
-	// directories may have mounts of the owner.
-	var errs []error
-	for _, top := range []string{podvolumes.Layout(dir).Pods(), dir + "/plugins/kubernetes.io", dir + "/plugins/" + string(podvolumes.Local)} {
-		errs = append(errs, unmountBelow(ctx, top))
-	}
-	if err := errors.Join(errs...); err != nil {
+	// The pods' mounts come first, because they are bind mounts of the disks that all pods share.
+	errPods := unmountBelow(ctx, podvolumes.Layout(dir).Pods())
+	errPlugins := unmountBelow(ctx, filepath.Join(dir, "plugins"))
+	if err := errors.Join(errPods, errPlugins); err != nil {
 		return fmt.Errorf("unmount the volumes of the pods: %w", err)
 	}
 	return nil
 }
 
-// unmountBelow unmounts everything below dir. It repeats, because an unmount can uncover another mount.
+// unmountBelow unmounts everything below dir, and repeats, because an unmount can uncover another mount. It leaves a
+// whole filesystem on an entry of dir. Only the owner mounts that, such as a disk for the state of a driver.
 func unmountBelow(ctx context.Context, dir string) error {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
@@ -52,11 +51,17 @@ func unmountBelow(ctx context.Context, dir string) error {
 	var before []string
 	var errs []error
 	for {
-		points, err := mountPoints()
+		mounts, err := mounttable.Read(nil)
 		if err != nil {
 			return err
 		}
-		points = slices.DeleteFunc(points, func(point string) bool { return !strings.HasPrefix(point, dir+"/") })
+		var points []string
+		for _, m := range mounts {
+			isOfOwner := m.Root == "/" && filepath.Dir(m.Mountpoint) == dir
+			if strings.HasPrefix(m.Mountpoint, dir+"/") && !isOfOwner {
+				points = append(points, m.Mountpoint)
+			}
+		}
 		if len(points) == 0 {
 			return nil
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -31,6 +33,10 @@ func TestUnmountAll(t *testing.T) {
 	mountIn(t, h.layout.Disk("pv"))
 	ofOwner := root + "/plugins/driver-state"
 	mountIn(t, ofOwner)
+	mountIn(t, ofOwner+"/staged")
+	// A driver's container mounts its own directory inside a Bidirectional volume, which propagates to the host.
+	testkit.Must(t, os.Mkdir(root+"/plugins/driver", 0o755))
+	testkit.Must(t, unix.Mount(root+"/plugins/driver", root+"/plugins/driver", "", unix.MS_BIND, ""))
 
 	link := filepath.Join(t.TempDir(), "kubelet")
 	testkit.Must(t, os.Symlink(root, link))
