@@ -184,7 +184,7 @@ func TestLimitedUsersDoNotAnswerTheNode(t *testing.T) {
 		}
 	})
 
-	n.subtest("the dashboard avoids published ports", func(t *testing.T) {
+	n.subtest("the dashboard avoids published ports", func(*testing.T) {
 		out, _ := n.try("dashboard", "--port", "8101")
 		n.contains(out, "has published that port")
 

@@ -18,7 +18,7 @@ func TestDashboardAvoidsTranslatedPorts(t *testing.T) {
 	testkit.Must(t, exec.Command("ip", "link", "set", "lo", "up").Run())
 	other, err := net.Listen("tcp", "127.0.0.1:8000")
 	testkit.Must(t, err)
-	defer other.Close()
+	t.Cleanup(func() { _ = other.Close() })
 
 	// The rule has all the ports from which the kernel chooses. Only a connection reveals a rule with a range.
 	testkit.Must(t, os.WriteFile("/proc/sys/net/ipv4/ip_local_port_range", []byte("40000 40099"), 0o644))
@@ -30,7 +30,7 @@ func TestDashboardAvoidsTranslatedPorts(t *testing.T) {
 	}
 	listener, err := listenForBrowser(t.Context(), 0)
 	testkit.Must(t, err)
-	defer listener.Close()
+	t.Cleanup(func() { _ = listener.Close() })
 	if port := listener.Addr().(*net.TCPAddr).Port; port >= 40000 && port <= 40099 {
 		t.Errorf("any port: got %d, which is translated", port)
 	}

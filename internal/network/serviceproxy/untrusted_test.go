@@ -79,7 +79,7 @@ func TestBypassIsReportedForAnHour(t *testing.T) {
 	f.assign()
 	for _, step := range []struct {
 		name           string
-		minute         time.Duration
+		minute         int64
 		excepted, sent int
 		want           int
 	}{
@@ -92,7 +92,7 @@ func TestBypassIsReportedForAnHour(t *testing.T) {
 		{"an hour after the retry", 110, 0, 1, 0},
 		{"later", 120, 0, 1, 0},
 	} {
-		now := time.Unix(0, 0).Add(step.minute * time.Minute)
+		now := time.Unix(step.minute*60, 0)
 		listing := iptables.Parse(fmt.Sprintf(`-A B -d 127.0.0.53/32 -p tcp -m tcp --dport 80 -c %d 60 -j RETURN
 -A B -p tcp -m tcp --dport 80 -m addrtype --dst-type LOCAL -m comment --comment "ns/svc1" -c %d 60 -j RETURN`, step.excepted, step.sent))
 		f.bypasses = nextBypasses(f.bypasses, listing.Rules, now)

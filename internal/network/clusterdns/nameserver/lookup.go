@@ -15,7 +15,7 @@ func Lookup(ctx context.Context, cfg Config, name string) ([]netip.Addr, error) 
 	if err != nil {
 		return nil, err
 	}
-	defer dir.Close()
+	defer dir.Close() //nolint:errcheck // it was only read
 
 	r := newResolver(cfg, dir)
 	var addresses []netip.Addr
