@@ -14,7 +14,8 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 )
 
-// NewClientset returns a fake that differs from client-go's in three ways.
+// NewClientset returns a fake that differs from client-go's simple clientset in three ways. It tracks no managed
+// fields either: for those, client-go would build a REST mapper at each write.
 //
 // Its watches deliver copies. A watch of client-go's begins with the stored objects themselves, so a
 // client that drops their managed fields races with every reader.
@@ -25,7 +26,7 @@ import (
 // A watch that follows a list begins with the deletions since that list. A watch of client-go's begins only with
 // the other changes, so its client would retain such an object for ever.
 func NewClientset(objects ...runtime.Object) *fake.Clientset {
-	client := fake.NewClientset(objects...)
+	client := fake.NewSimpleClientset(objects...)
 
 	// The client's lock guards the map, and lets no other request run during a reactor.
 	lists := map[query][]runtime.Object{}
