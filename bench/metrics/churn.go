@@ -64,7 +64,9 @@ func (c *cluster) churn(ctx context.Context) {
 		simulated[node][app] = simulatedPod(node, app, generation+1)
 		simulated[node][app].Started = time.Now()
 		c.kubelets[node].SetPods(simulated[node])
-		changes := replacement(c.pod(node, app, generation), c.pod(node, app, generation+1))
+		successor := c.pod(node, app, generation+1)
+		successor.CreationTimestamp = metav1.Now()
+		changes := replacement(c.pod(node, app, generation), successor)
 		for step, change := range changes {
 			retry.Sleep(ctx, time.Until(began.Add(time.Duration(i)*interval+time.Duration(step)*interval/time.Duration(len(changes)))))
 			if change.after != nil {

@@ -113,6 +113,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	p := &Pipeline{cfg: cfg, cluster: cluster, watches: watches, events: scrape.NewEventRecorder(cluster, cfg.Log)}
 	pods := new(inventory.Pods)
 	storeConfig := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
+	storeConfig.IsRunning = func(c store.ContainerRef) bool { return pods.RunsContainer(c.Namespace, c.Pod, c.Name) }
 	if cfg.OnDemand {
 		p.readers = notify.NewReaders(scrapeWait)
 		storeConfig.MaxAge = cmp.Or(cfg.MaxAge, scrape.IdlePeriod+2*cfg.Resolution)

@@ -60,6 +60,7 @@ func TestCommandLines(t *testing.T) {
 		{"--node-field-selector=spec.x=1", `"spec.x" is not a known field`},
 		{"--kubelet-insecure-tls --kubelet-certificate-authority=ca", "cannot be used with"},
 		{"--kubelet-client-key=k", "both or neither"},
+		{"--kubelet-never-send-token", "needs --kubelet-client-certificate"},
 		{"--deprecated-kubelet-completely-insecure --kubelet-insecure-tls", "disables TLS"},
 		{"--kubelet-preferred-address-types=internalip", "has none of"},
 		{"--secure-port=70000 --tls-min-version=1.2", "65535\n--tls-min-version: "},

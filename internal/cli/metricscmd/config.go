@@ -80,6 +80,7 @@ func (f *flags) completeKubelets(p *problems) {
 	p.addIf(k.Port < 1 || k.Port > math.MaxUint16, "--kubelet-port %d must be between 1 and 65535", k.Port)
 	p.addIf(k.MaxBodyBytes <= 0, "--kubelet-max-response-bytes %d must be positive", k.MaxBodyBytes)
 	p.addIf((k.CertFile == "") != (k.KeyFile == ""), "--kubelet-client-certificate and --kubelet-client-key go together: give both or neither")
+	p.addIf(k.NoTokenFallback && k.CertFile == "", "--kubelet-never-send-token needs --kubelet-client-certificate")
 	p.addIf(k.InsecureTLS && k.CAFile != "", "--kubelet-certificate-authority cannot be used with --kubelet-insecure-tls")
 	p.addIf(k.InsecureTLS && k.PinDir != "", "--kubelet-pin-dir cannot be used with --kubelet-insecure-tls")
 	hasTLSFlags := k.InsecureTLS || k.CAFile != "" || k.CertFile != "" || k.KeyFile != "" || k.PinDir != ""

@@ -47,7 +47,11 @@ type rig struct {
 }
 
 func newRig(ephemeral bool) rig {
-	samples := store.New(store.Config{Resolution: time.Hour, DiskResolution: time.Hour})
+	return newRigWith(store.Config{Resolution: time.Hour, DiskResolution: time.Hour}, ephemeral)
+}
+
+func newRigWith(storeConfig store.Config, ephemeral bool) rig {
+	samples := store.New(storeConfig)
 	cfg := Config{
 		Pods: new(inventory.Pods), Store: samples, EphemeralStorage: ephemeral, Registerer: prometheus.NewRegistry(),
 		Nodes: inventory.NewNodes(func(n *corev1.Node) { samples.Add(&store.Target{Name: n.Name}) }, samples.Remove),

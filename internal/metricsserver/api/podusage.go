@@ -115,11 +115,11 @@ func (h *Handler) podStats(p sampledPod) *v1alpha1.PodStats {
 func (h *Handler) whyNoTotal(pod *inventory.Object) string {
 	switch {
 	case pod.Pending:
-		return "the pod is pending; " + h.whyNoPod(pod)
+		return "the pod is pending; " + h.whyNoPod(pod, h.sampled(pod))
 	case len(slices.Collect(pod.Running)) == 0:
 		return "none of its containers is running"
 	}
-	return h.whyNoPod(pod)
+	return h.whyNoPod(pod, h.sampled(pod))
 }
 
 // podDetail combines a pod's containers: the sum of their RSS, if all have one, and their highest

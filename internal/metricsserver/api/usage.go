@@ -130,12 +130,13 @@ type samples struct {
 	rest []store.Pod
 }
 
-// pod is like Snapshot.Pod.
-func (s *samples) pod(namespace, name string) *store.Pod {
-	if pod := s.find(namespace, name); pod != nil && len(pod.Containers) > 0 {
-		return pod
+// podUsage returns the usage of a pod. Its Pod is nil if no container has usage.
+func (s *samples) podUsage(pod *inventory.Object, now time.Time) podUsage {
+	sampled := forAutoscalers(pod, s.find(pod.Namespace, pod.Name), now)
+	if sampled == nil || len(sampled.Containers) == 0 {
+		return podUsage{}
 	}
-	return nil
+	return podUsage{sampled, s.disk.Pod(pod.Namespace, pod.Name)}
 }
 
 // find returns a pod that the kubelet reports, or nil. Lists follow the snapshot's order, so it tries
@@ -236,10 +237,7 @@ type podUsage struct {
 	disk *store.PodDisk // may be nil
 }
 
-func (p podUsage) interval() interval {
-	end, window := p.Time()
-	return interval{end, window}
-}
+func (p podUsage) interval() interval { return podInterval(p.Pod) }
 
 func (p podUsage) containerUsage(c *store.Container) usage {
 	u := usage{c.CPU, store.Unknown, c.Memory, c.Swap}
@@ -290,12 +288,18 @@ func appendPodProto(b []byte, p podUsage) []byte {
 	return b
 }
 
-func (h *Handler) whyNoPod(pod *inventory.Object) string {
+// sampled returns the usage of a pod, or nil if no container has any.
+func (h *Handler) sampled(pod *inventory.Object) *store.Pod {
+	return h.cfg.Store.Snapshot(pod.Node.Value()).Pod(pod.Namespace, pod.Name)
+}
+
+// whyNoPod explains why a pod is not served, given what may be served of it. sampled may be nil.
+func (h *Handler) whyNoPod(pod *inventory.Object, sampled *store.Pod) string {
 	node := pod.Node.Value()
 	if node == "" {
 		return "no node has reported the usage of all its containers; see `holdfast metrics status`"
 	}
-	if sampled := h.cfg.Store.Snapshot(node).Pod(pod.Namespace, pod.Name); sampled != nil {
+	if sampled != nil {
 		if name := pod.Unmeasured(sampled.Has); name != "" {
 			return sampled.WhyNo(name)
 		}
@@ -312,23 +316,18 @@ func (h *Handler) located(pod *inventory.Object) *inventory.Object {
 	return &located
 }
 
-// reportedUsage returns the usage of a pod whose status is unknown. Any container that the kubelet
-// reports may be running, so all must be measured.
-func reportedUsage(pod *inventory.Object, s *samples) (podUsage, bool) {
-	item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
-	return item, item.Pod != nil && len(item.Pending) == 0
-}
-
 func (h *Handler) podMetrics() resource {
 	c := collection[podUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, podUsage] {
 			samplesOf := memoizeByNode(h.samples)
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				if pod.Node.Value() == "" {
-					return reportedUsage(pod, samplesOf(h.located(pod)))
+					// The pod's status is unknown. Any container that the kubelet reports may be running, so all
+					// must be measured.
+					item := samplesOf(h.located(pod)).podUsage(pod, q.now)
+					return item, item.Pod != nil && len(item.Pending) == 0
 				}
-				s := samplesOf(pod)
-				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
+				item := samplesOf(pod).podUsage(pod, q.now)
 				// A pod that is measured only in part is omitted. An autoscaler would divide the usage of
 				// some containers by the requests of all.
 				return item, item.Pod != nil && pod.Unmeasured(item.Has) == ""
@@ -336,7 +335,8 @@ func (h *Handler) podMetrics() resource {
 		},
 		missing: func(q *query) error {
 			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
-				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, h.whyNoPod(pod))
+				why := h.whyNoPod(pod, forAutoscalers(pod, h.sampled(pod), q.now))
+				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, why)
 			}
 			return noSuchPod(q)
 		},

@@ -1,6 +1,7 @@
 package inventory
 
 import (
+	"cmp"
 	"hash/fnv"
 	"maps"
 	"slices"
@@ -56,6 +57,12 @@ func (p *Pods) Runs(node, namespace, name string) bool {
 	return ok && pod.Node.Value() == node
 }
 
+// RunsContainer reports whether a pod is known, and has a container that is [Object.Running].
+func (p *Pods) RunsContainer(namespace, name, container string) bool {
+	pod, ok := p.Get(namespace, name)
+	return ok && slices.Contains(slices.Collect(pod.Running), container)
+}
+
 // AnyRunning reports whether a node has a pod with a running container. It may scan all pods.
 func (p *Pods) AnyRunning(node string) bool {
 	handle := unique.Make(node)
@@ -102,6 +109,7 @@ func (p *Pods) Put(pod *PartialPod) {
 		Meta: Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)},
 		Node: unique.Make(pod.Spec.NodeName), UID: uid.Sum32(), Pending: pod.Status.Phase == corev1.PodPending,
 		HasClaim: slices.ContainsFunc(pod.Spec.Volumes, PartialVolume.hasClaim),
+		started:  cmp.Or(pod.Status.Started, pod.Metadata.Created).Unix(),
 	}
 	o.spec = unique.Make(specOf(pod, o.Pending))
 	p.mu.Lock()

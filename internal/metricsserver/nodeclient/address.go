@@ -80,6 +80,7 @@ func (c *Client) connectToAny(ctx context.Context, k *kubelet, addresses []strin
 func (c *Client) adopt(k *kubelet, conn *conn) {
 	k.disconnect()
 	k.conn = conn
+	k.certificateRequested = conn.certificateRequested
 	if conn.address == k.address {
 		return
 	}

@@ -75,7 +75,7 @@ func (b *reportBuilder) addCompact(pod *resourcemetrics.Pod) error {
 func compactSample(u *resourcemetrics.Usage, start, now int64) store.Sample {
 	return store.Sample{
 		Counter: store.Counter{Time: cmp.Or(u.Time, now), CPU: max(u.CPU, 0)},
-		Start:   start, Memory: max(u.WorkingSet, 0), Swap: u.Swap,
+		Start:   start, Memory: u.WorkingSet, Swap: u.Swap,
 		Detail: store.Detail{
 			RSS:      max(u.RSS, 0),
 			Pressure: store.Pressure{CPU: compactStall(u.CPUStall), Memory: compactStall(u.MemoryStall), IO: compactStall(u.IOStall)},

@@ -35,6 +35,8 @@ type conn struct {
 	address string
 	trust   v1alpha1.Trust
 	roots   *x509.CertPool // the CAs that it was verified against
+	// certificateRequested is set if the kubelet has requested a client certificate, and there is one.
+	certificateRequested bool
 }
 
 // close skips TLS's closing alert, whose write could block.

@@ -28,6 +28,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/transport"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
@@ -43,7 +44,8 @@ const (
 	summaryPath  = "/stats/summary"
 	// acceptResource prefers the compact form. Kubelets that lack it respond with text.
 	acceptResource = resourcemetrics.CompactType + ",text/plain;q=0.5"
-	// fallbackPeriod is how long the Summary API is used for a node that lacks resourcePath.
+	// fallbackPeriod is how long a fallback lasts: to the Summary API for a node that lacks resourcePath, or to
+	// the token for a node that rejects the client certificate.
 	fallbackPeriod = 10 * time.Minute
 )
 
@@ -62,6 +64,9 @@ type Config struct {
 
 	// CAFile, CertFile and KeyFile are PEM files, reloaded when they change.
 	CAFile, CertFile, KeyFile string
+	// NoTokenFallback applies with CertFile, which replaces the token of REST. It withholds the token even from
+	// a kubelet that rejects the certificate.
+	NoTokenFallback bool
 	// PinDir turns on trust on first use, and holds one file for each node.
 	PinDir string
 	// InsecureTLS turns verification off.
@@ -78,11 +83,12 @@ type Config struct {
 
 // A Client maintains one connection to each node that it has scraped.
 type Client struct {
-	cfg       Config
-	dial      func(ctx context.Context, network, address string) (net.Conn, error)
-	verifier  *verifier
-	transport http.RoundTripper // adds credentials
-	buffers   buffers
+	cfg      Config
+	dial     func(ctx context.Context, network, address string) (net.Conn, error)
+	verifier *verifier
+	// withToken adds the credentials of Config.REST to a request, and withoutToken adds none.
+	withToken, withoutToken http.RoundTripper
+	buffers                 buffers
 
 	mu       sync.Mutex // guards kubelets, not what it points to
 	kubelets map[string]*kubelet
@@ -98,6 +104,10 @@ type kubelet struct {
 	// summaryUntil is the time until which usage is read from the Summary API, because the node
 	// lacks resourcePath.
 	summaryUntil time.Time
+	// certificateRequested is set if the last TLS handshake requested a client certificate.
+	certificateRequested bool
+	// tokenUntil is zero unless the kubelet gets the token because it has rejected the client certificate.
+	tokenUntil time.Time
 
 	// returnAttempts and returnDue are the backoff of returnToPreferred.
 	returnAttempts int
@@ -112,7 +122,7 @@ func New(cfg Config) (*Client, error) {
 		cfg.AddressTypes = []corev1.NodeAddressType{corev1.NodeHostName, corev1.NodeInternalDNS, corev1.NodeInternalIP, corev1.NodeExternalDNS, corev1.NodeExternalIP}
 	}
 
-	c := &Client{cfg: cfg, dial: cfg.REST.Dial, kubelets: map[string]*kubelet{}, transport: connTransport{}}
+	c := &Client{cfg: cfg, dial: cfg.REST.Dial, kubelets: map[string]*kubelet{}, withToken: connTransport{}, withoutToken: connTransport{}}
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1}).DialContext // each scrape acts as a keepalive
 	}
@@ -126,9 +136,12 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 
-	c.transport, err = rest.HTTPWrappersForConfig(cfg.REST, c.transport)
+	c.withToken, err = rest.HTTPWrappersForConfig(cfg.REST, c.withToken)
 	if err != nil {
 		return nil, fmt.Errorf("load the credentials for kubelets: %w", err)
+	}
+	if cfg.REST.UserAgent != "" {
+		c.withoutToken = transport.NewUserAgentRoundTripper(cfg.REST.UserAgent, c.withoutToken)
 	}
 	return c, nil
 }
@@ -138,6 +151,11 @@ func New(cfg Config) (*Client, error) {
 func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
 	k := c.kubelet(t)
 	c.returnToPreferred(ctx, k)
+	return c.withTokenFallback(k, func() error { return c.usageFromEitherPath(ctx, k, use) })
+}
+
+func (c *Client) usageFromEitherPath(ctx context.Context, k *kubelet, use func(*store.Report)) error {
+	t := k.target
 	if time.Now().After(k.summaryUntil) {
 		err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, readText, use)
 		if t.Path != "" || reasonOf(err) != v1alpha1.NotFound {
@@ -171,6 +189,9 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		}
 		if err := b.finish(); err != nil {
 			return err
+		}
+		if b.Warning == nil && k.usesTokenFallback() {
+			b.Warning = failure(v1alpha1.CertificateRejected, "the kubelet rejects the client certificate, so it gets the metrics server's token")
 		}
 		use(&b.Report)
 		return nil
@@ -294,7 +315,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 
 	withConn := context.WithValue(ctx, connKey{}, buffered)
 	//nolint:bodyclose // Close would read an endless body to its end; the connection is closed instead.
-	response, err := c.transport.RoundTrip(request.WithContext(withConn))
+	response, err := c.transport(k).RoundTrip(request.WithContext(withConn))
 	if err != nil {
 		return err
 	}

@@ -248,11 +248,11 @@ func TestInvalidResponses(t *testing.T) {
 		words  string
 	}{
 		"401":          {kubeletsim.Answer(401, "Unauthorized"), v1alpha1.Unauthorized, "webhook"},
+		"stale token":  {kubeletsim.Answer(401, "Unauthorized"), v1alpha1.Unauthorized, "delete the metrics server's pod"},
 		"403":          {kubeletsim.Answer(403, "no"), v1alpha1.Forbidden, "[nodes/metrics]"},
 		"404":          {http.NotFound, v1alpha1.NotFound, "404"},
 		"500":          {kubeletsim.Answer(500, "a\x1b[2J\nb"), v1alpha1.KubeletError, "a [2J b"},
 		"redirect":     {http.RedirectHandler(elsewhere.URL, http.StatusTemporaryRedirect).ServeHTTP, v1alpha1.Redirected, "307"},
-		"empty":        {kubeletsim.Answer(200, ""), v1alpha1.EmptyBody, "no samples"},
 		"scrape error": {kubeletsim.Answer(200, "resource_scrape_error 1\n"), v1alpha1.EmptyBody, "could not collect"},
 		"no metrics":   {kubeletsim.Answer(200, "<html>"), v1alpha1.BrokenBody, "line 1"},
 		"long line":    {kubeletsim.Answer(200, strings.Repeat("x", 1<<16)), v1alpha1.BrokenBody, "longer than"},
@@ -281,6 +281,16 @@ func TestInvalidResponses(t *testing.T) {
 			f.SetFault(nil)
 			f.checkReport(f.usage())
 		})
+	}
+}
+
+func TestResponseWithoutSeries(t *testing.T) {
+	f := newFixture(t, Config{})
+	for _, body := range []string{"", "# TYPE scrape_error gauge\nscrape_error 0\n"} {
+		f.SetFault(kubeletsim.Answer(http.StatusOK, body))
+		if report := f.usage(); !report.IsEmpty() || report.Warning != nil {
+			t.Errorf("%q: got %+v, want an empty report", body, report)
+		}
 	}
 }
 

@@ -44,7 +44,7 @@ type reportBuilder struct {
 }
 
 // noSample returns a Sample with all values missing.
-func noSample() store.Sample { return store.Sample{Swap: store.Unknown} }
+func noSample() store.Sample { return store.Sample{Memory: store.Unknown, Swap: store.Unknown} }
 
 func (b *reportBuilder) begin(r *roster, now time.Time) {
 	b.Report = store.Report{Node: noSample(), Containers: b.Containers[:0], Pods: b.Pods[:0]}
@@ -118,7 +118,7 @@ func (b *reportBuilder) warnSkipped(lines int, example error) {
 }
 
 // finish drops the containers that were not listed this time. It fails if the response has no
-// samples.
+// samples because of an error. A virtual kubelet without pods has none either.
 func (b *reportBuilder) finish() error {
 	if len(b.added) > 0 || slices.ContainsFunc(b.Containers, unlisted) {
 		b.arrange()
@@ -128,12 +128,10 @@ func (b *reportBuilder) finish() error {
 		return nil
 	case b.scrapeError:
 		return failure(v1alpha1.EmptyBody, "the kubelet reports that it could not collect its statistics")
-	case b.Node.CPU > 0 || b.Node.Memory > 0:
-		return nil
-	case b.Warning != nil:
+	case b.IsEmpty() && b.Warning != nil:
 		return b.Warning
 	default:
-		return failure(v1alpha1.EmptyBody, "the response has no samples")
+		return nil
 	}
 }
 

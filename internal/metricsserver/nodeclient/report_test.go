@@ -2,6 +2,7 @@ package nodeclient
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -15,7 +16,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
@@ -66,7 +69,7 @@ node_cpu_usage_seconds_total 4`
 func TestInvalidLinesAreSkipped(t *testing.T) {
 	var b reportBuilder
 	check(t, parse(&b, readText, strings.NewReader(oddText)))
-	if got, want := brief(b.Node, b.Containers), "{{7000 4000000000} 0 0 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
+	if got, want := brief(b.Node, b.Containers), "{{7000 4000000000} 0 -1 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 6") {
@@ -112,6 +115,69 @@ func TestUpstreamKubeletResponse(t *testing.T) {
 	const want = "3 <nil> {{default db main} {{1798160904672 28356759} 1798160903903 1335296 0}}"
 	if got := brief(len(b.Containers), b.Warning, b.Containers[0]); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// A Windows kubelet reports no swap. If the runtime has no statistics of a container, it reports zeros with
+// the time of the request.
+func TestWindowsKubeletResponse(t *testing.T) {
+	const text = `# HELP container_cpu_usage_seconds_total [STABLE] Cumulative cpu time consumed by the container in core-seconds
+# TYPE container_cpu_usage_seconds_total counter
+container_cpu_usage_seconds_total{container="iis",namespace="shop",pod="web"} 12.046875 1798160904672
+container_cpu_usage_seconds_total{container="init",namespace="shop",pod="web"} 0 1798160909001
+container_memory_working_set_bytes{container="iis",namespace="shop",pod="web"} 1.03444480e+08 1798160904672
+container_memory_working_set_bytes{container="init",namespace="shop",pod="web"} 0 1798160909001
+container_start_time_seconds{container="iis",namespace="shop",pod="web"} 1.7981608005e+09
+container_start_time_seconds{container="init",namespace="shop",pod="web"} 1.7981607905e+09
+node_cpu_usage_seconds_total 86400.25 1798160901000
+node_memory_working_set_bytes 1.610612736e+09 1798160901000
+pod_cpu_usage_seconds_total{namespace="shop",pod="web"} 12.046875 -62135596800000
+pod_memory_working_set_bytes{namespace="shop",pod="web"} 1.0344448e+08 -62135596800000
+resource_scrape_error 0
+`
+	var b reportBuilder
+	check(t, parse(&b, readText, strings.NewReader(text)))
+	const want = "{{1798160901000 86400250000000} 0 1610612736 -1} <nil> " +
+		"[{{shop web iis} {{1798160904672 12046875000} 1798160800500 103444480 -1}} {{shop web init} {{1798160909001 0} 1798160790500 0 -1}}]"
+	if got := brief(b.Node, b.Warning, b.Containers); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestMissingWorkingSetIsNotZero(t *testing.T) {
+	const labels = `{container="c",namespace="n",pod="p"}`
+	const cpuLine = "container_cpu_usage_seconds_total" + labels + " 1\n"
+	summary := func(workingSet *uint64) *stats.Summary {
+		return &stats.Summary{Pods: []stats.PodStats{{
+			PodRef: stats.PodReference{Namespace: "n", Name: "p"},
+			Containers: []stats.ContainerStats{{
+				Name: "c", CPU: &stats.CPUStats{UsageCoreNanoSeconds: new(uint64(1))}, Memory: &stats.MemoryStats{WorkingSetBytes: workingSet},
+			}},
+		}}}
+	}
+	asJSON := func(workingSet *uint64) string {
+		text, err := json.Marshal(summary(workingSet))
+		check(t, err)
+		return string(text)
+	}
+	asCompact := func(workingSet *uint64) string {
+		return string(resourcemetrics.AppendCompact(nil, summary(workingSet), nil, false))
+	}
+	for name, test := range map[string]struct {
+		read          func(io.Reader, *reportBuilder) error
+		zero, missing string
+	}{
+		"text":    {readText, cpuLine + "container_memory_working_set_bytes" + labels + " 0\n", cpuLine},
+		"Summary": {readSummaryUsage, asJSON(new(uint64)), asJSON(nil)},
+		"compact": {readCompact, asCompact(new(uint64)), asCompact(nil)},
+	} {
+		for body, want := range map[string]int64{test.zero: 0, test.missing: store.Unknown} {
+			var b reportBuilder
+			check(t, parse(&b, test.read, strings.NewReader(body)))
+			if len(b.Containers) != 1 || b.Containers[0].Memory != want {
+				t.Errorf("%s: got %+v, want one container with the memory %d", name, b.Containers, want)
+			}
+		}
 	}
 }
 
@@ -178,7 +244,7 @@ func checkSound(t *testing.T, r *store.Report) {
 		if c.CPU < 0 {
 			t.Errorf("the CPU time is negative: %+v", c)
 		}
-		if c.Memory < 0 {
+		if c.Memory < store.Unknown {
 			t.Errorf("the memory is negative: %+v", c)
 		}
 		if c.Swap < store.Unknown {

@@ -218,7 +218,7 @@ func readSampleMember(s *jsonScanner, key []byte, sample *store.Sample) {
 		for key := range s.members {
 			switch string(key) {
 			case "workingSetBytes":
-				sample.Memory = max(readAmount(s), 0)
+				sample.Memory = readAmount(s)
 			case "rssBytes":
 				sample.RSS = max(readAmount(s), 0)
 			case "psi":

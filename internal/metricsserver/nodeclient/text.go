@@ -128,7 +128,7 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 		}
 		return assign(&s.CPU, nanoseconds)
 	case resourcemetrics.NodeMemory, resourcemetrics.ContainerMemory:
-		if older && s.Memory != 0 {
+		if older && s.Memory != store.Unknown {
 			return nil
 		}
 		return assign(&s.Memory, line.Value)

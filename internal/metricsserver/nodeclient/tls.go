@@ -106,6 +106,12 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 	c.roots = v.currentRoots()
 	config := v.base.Clone()
 	config.ServerName = host
+	if get := config.GetClientCertificate; get != nil {
+		config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			c.certificateRequested = true
+			return get(request)
+		}
+	}
 	if !v.insecure {
 		config.VerifyConnection = func(state tls.ConnectionState) (err error) {
 			c.trust, err = verifyChain(state.PeerCertificates, c.roots, host, t)

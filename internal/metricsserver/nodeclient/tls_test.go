@@ -74,25 +74,28 @@ func TestBundleIsReread(t *testing.T) {
 	f.fails(v1alpha1.UnknownCA, "") // though a connection was open
 }
 
+// writeClientCertificate writes a certificate and its key to one file.
+func writeClientCertificate(t *testing.T, file, user string) {
+	c := kubeletsim.NewAuthority().Issue(user)
+	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
+	check(t, err)
+	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Leaf.Raw})
+	check(t, os.WriteFile(file, append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600))
+}
+
 func TestClientCertificateIsReread(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "client.pem")
-	write := func(user string) {
-		c := kubeletsim.NewAuthority().Issue(user)
-		key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
-		check(t, err)
-		text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Leaf.Raw})
-		check(t, os.WriteFile(file, append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600))
-	}
-	write("old")
+	writeClientCertificate(t, file, "old")
 	f := newFixture(t, Config{CertFile: file, KeyFile: file})
 	f.SetFault(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS.PeerCertificates[0].Subject.CommonName == "old" {
-			r.Header.Del("Authorization")
+		r.Header.Del("Authorization")
+		if r.TLS.PeerCertificates[0].Subject.CommonName == "renewed" {
+			r.Header.Set("Authorization", "Bearer secret")
 		}
 		f.ServeHTTP(w, r)
 	})
-	f.fails(v1alpha1.Unauthorized, "")
-	write("renewed")
+	f.fails(v1alpha1.Unauthorized, "clientCAFile")
+	writeClientCertificate(t, file, "renewed")
 	f.usage()
 }
 

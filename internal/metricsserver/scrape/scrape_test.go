@@ -52,7 +52,7 @@ func newFixture(t *testing.T) *fixture {
 	f.Scraper = New(Config{
 		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
 		Owns:          func(string) bool { return !f.disowned.Load() },
-		HasPods:       func(node string) bool { return node != "idle" },
+		HasPods:       func(node string) bool { return node != "idle" && node != "virtual" },
 		MayHaveClaims: func(node string) bool { return node != "stateless" || f.claimed.Load() },
 		Event: func(t *store.Target, kind, reason, message string) {
 			fmt.Fprintln(f, "event", t.Name, kind, reason, message)
@@ -102,6 +102,8 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Re
 		r.Disk = func() *store.Disk { return &store.Disk{Received: time.Now()} }
 	case "idle", "blind":
 		r.Containers = nil
+	case "virtual", "mute":
+		r = &store.Report{}
 	case "flapping":
 		if time.Since(f.began)/time.Minute%2 == 0 {
 			r.Containers = nil

@@ -146,8 +146,12 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 	var (
 		snapshot *store.Snapshot
 		disk     *store.Disk
+		emptyErr error
 	)
 	err := v.cfg.Client.Usage(ctx, v.target, func(report *store.Report) {
+		if emptyErr = v.checkEmpty(report); emptyErr != nil {
+			return
+		}
 		snapshot = v.cfg.Store.Next(v.target, report)
 		status.URL = report.URL
 		status.Trust = report.Trust
@@ -161,7 +165,7 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 	status.Replica = ""
 	status.LastScrape = v.start
 	status.Duration.Duration = time.Since(v.start)
-	if err != nil {
+	if err = cmp.Or(err, emptyErr); err != nil {
 		v.failures++
 		status.State = v1alpha1.Failing
 		status.Failures = v.failures

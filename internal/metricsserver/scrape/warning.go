@@ -12,6 +12,8 @@ import (
 // maxSkew is how far a node's clock may differ from the server's without a warning.
 const maxSkew = 10 * time.Second
 
+const noStatsRemedy = "see the kubelet's log: it may be getting no statistics from the container runtime"
+
 // noContainers returns a warning if a node with running pods reports no container twice in a row.
 // One such report is normal while the node's first pod starts.
 func (v *visit) noContainers(r *store.Report) *v1alpha1.Failure {
@@ -25,7 +27,19 @@ func (v *visit) noContainers(r *store.Report) *v1alpha1.Failure {
 	}
 	return &v1alpha1.Failure{
 		Reason: v1alpha1.NoContainers, Message: "the kubelet reports no containers, although pods are running on the node",
-		Remedy: "see the kubelet's log: it may be getting no statistics from the container runtime",
+		Remedy: noStatsRemedy,
+	}
+}
+
+// checkEmpty returns an error if a node with running pods reports nothing at all. Without pods that is
+// normal for a virtual kubelet, which has no usage of its own.
+func (v *visit) checkEmpty(r *store.Report) error {
+	if !r.IsEmpty() || !v.cfg.HasPods(v.name) {
+		return nil
+	}
+	return &v1alpha1.Failure{
+		Reason: v1alpha1.EmptyBody, Message: r.URL + ": the response has no samples, although pods are running on the node",
+		Remedy: noStatsRemedy,
 	}
 }
 

@@ -16,6 +16,15 @@ func TestNodeWithoutContainers(t *testing.T) {
 	})
 }
 
+func TestNodeWithoutSeries(t *testing.T) {
+	scenario(t, func(_ *testing.T, f *fixture) {
+		f.add("virtual", "mute")
+		wait(time.Hour)
+		f.wantOutput("cannot be scraped", "event mute Warning FailedToScrape EmptyBody")
+		f.exposes(`node="mute",reason="EmptyBody",state="Failing"`, `node="virtual",reason="",state="OK"`)
+	})
+}
+
 func TestWarningsAreRateLimited(t *testing.T) {
 	scenario(t, func(_ *testing.T, f *fixture) {
 		f.add("flapping")

@@ -42,10 +42,14 @@ type Series struct {
 	// BaseBeforeStep is set if Base may have been stamped before the node's clock was stepped, that is,
 	// set forward or back.
 	BaseBeforeStep bool
+	// BaseInStartup is set if Base was taken during the container's startup; see startupWindows.
+	BaseInStartup bool
+	// SinceStart is set if Usage is the mean since the container's start, and so includes the cost of starting.
+	SinceStart bool
+	Gap        Gap
 	// BeforeReset is the counter's value before it dropped. It is cleared once the counter
 	// recovers.
 	BeforeReset *Counter
-	Gap         Gap
 }
 
 // A Gap is the reason that the last sample of a Series yielded no usage.
@@ -60,6 +64,7 @@ const (
 	gapClock
 	gapImplausible
 	gapRestart
+	gapStartup
 )
 
 func (g Gap) String() string {
@@ -78,6 +83,8 @@ func (g Gap) String() string {
 		return "the kubelet reports more than the node's capacity, which a second sample must confirm"
 	case gapRestart:
 		return "its start time changed, and a rate takes two samples of one instance"
+	case gapStartup:
+		return "it has just started, and an autoscaler would count the cost of starting as load"
 	default:
 		return "the kubelet reports no CPU time or no memory for it"
 	}
@@ -97,6 +104,7 @@ type update struct {
 // limits are the settings of a Store that apply to one node.
 type limits struct {
 	capacity  Capacity
+	isRunning func(ContainerRef) bool // may be nil
 	minWindow time.Duration
 	maxAge    time.Duration
 	detailAge time.Duration // how long details are carried from one snapshot to the next
@@ -109,7 +117,7 @@ func (u *update) advance(s *Series, sample Sample) {
 	s.BaseAge += u.elapsed
 	s.BaseBeforeStep = s.BaseBeforeStep || u.stepped
 	switch {
-	case sample.CPU <= 0 || sample.Memory <= 0:
+	case sample.CPU <= 0 || sample.Memory < 0:
 		s.Gap = gapNoSample
 	case sample.Counter != s.Base && !u.premature(s, sample):
 		u.rebase(s, sample)
@@ -146,11 +154,21 @@ func (u *update) rebase(s *Series, sample Sample) {
 	used := int64(0)
 	window := time.Duration(0)
 	gap := gapRestart
-	switch {
-	case isSameInstance:
+	sinceStart := false
+	if isSameInstance {
 		used, window, gap = u.sinceBase(s, sample)
-	case s.Base.CPU == 0 || s.restarted(sample):
+		sinceStart = gap == gapNone && s.BaseInStartup && sample.Start == s.Start
+	} else {
+		sinceStart = s.Base.CPU == 0 || s.restarted(sample)
+	}
+	if sinceStart {
 		used, window, gap = u.sinceStart(sample)
+	}
+
+	// Until a restarted container is past its startup, the usage before the restart says more about its load.
+	hasSteadyUsage := s.Window > 0 && !s.SinceStart && s.UsageAge <= u.maxAge
+	if gap == gapNone && sinceStart && hasSteadyUsage {
+		gap = gapStartup
 	}
 
 	if gap == gapNone {
@@ -158,6 +176,7 @@ func (u *update) rebase(s *Series, sample Sample) {
 		gap = u.checkPlausible(s, rate, sample.Memory)
 		if gap == gapNone {
 			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: u.serverTime(sample.Time), Window: window}
+			s.SinceStart = sinceStart
 			s.UsageAge = 0
 		}
 		if s.Swap > largestMemory {
@@ -174,6 +193,7 @@ func (u *update) rebase(s *Series, sample Sample) {
 	}
 
 	s.BaseBeforeStep = !u.byCurrentClock(s, sample)
+	s.BaseInStartup = sinceStart && between(sample.Start, sample.Time) < startupWindows*u.minWindow
 	s.Start = cmp.Or(sample.Start, s.Start)
 	s.Base = sample.Counter
 	s.BaseAge = 0
@@ -214,8 +234,10 @@ func (s *Series) restarted(sample Sample) bool {
 	return mean(sample.Counter, sample.Start) <= jumpFactor*mean(s.Base, s.Start)
 }
 
-// startupWindows is the age, in shortest windows, below which a container has no usage: 10 s, as upstream. Its
-// mean until then is mostly the cost of starting, for which an autoscaler would add replicas.
+// startupWindows is the length of a container's startup, in shortest windows: 10 s. No window begins during the
+// startup, other than at the start itself. An autoscaler ignores a window that began before the pod was ready,
+// but a pod without a readiness probe is ready immediately. A later window would pass the rest of the cost of
+// starting off as load.
 const startupWindows = 5
 
 // sinceStart returns the core-nanoseconds used since a container started, if it is young enough for its mean
@@ -225,7 +247,7 @@ func (u *update) sinceStart(sample Sample) (used int64, window time.Duration, ga
 	age := between(sample.Start, sample.Time)
 	isTooOld := age > u.maxAge && (u.isFirst || age > longestWindow)
 	switch {
-	case sample.Start == 0, age < startupWindows*u.minWindow, isTooOld:
+	case sample.Start == 0, age < u.minWindow, isTooOld:
 		return 0, 0, gapFirstSample
 	case !u.afterStep(sample.Start) && u.Received.Sub(u.ClockSet) < age+longestWindow:
 		return 0, 0, gapClock

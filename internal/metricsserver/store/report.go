@@ -60,11 +60,16 @@ type Report struct {
 	Warning *v1alpha1.Failure
 }
 
-// A Sample is one reading of a node or a container. Zero means missing, except for Swap.
+// IsEmpty reports whether a response has neither the node's usage nor any container.
+func (r *Report) IsEmpty() bool {
+	return len(r.Containers) == 0 && r.Node.CPU <= 0 && r.Node.Memory <= 0
+}
+
+// A Sample is one reading of a node or a container. Zero means missing, except for Memory and Swap.
 type Sample struct {
 	Counter
 	Start  int64 // when the counter began, in Unix milliseconds
-	Memory int64 // bytes of the working set
+	Memory int64 // bytes of the working set, or Unknown
 	Swap   int64 // bytes, or Unknown
 	Detail
 }

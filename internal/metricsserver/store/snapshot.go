@@ -126,6 +126,27 @@ func (p *Pod) Time() (unixMilli int64, window time.Duration) {
 	return unixMilli, window
 }
 
+// Steady returns the pod without the usage that includes the cost of a container's start. p may be nil.
+func (p *Pod) Steady() *Pod {
+	sinceStart := func(c Container) bool { return c.SinceStart }
+	if p == nil || !slices.ContainsFunc(p.Containers, sinceStart) {
+		return p
+	}
+
+	steady := *p
+	steady.Containers = nil
+	steady.Pending = slices.Clone(p.Pending)
+	for _, c := range p.Containers {
+		if sinceStart(c) {
+			steady.Pending = append(steady.Pending, Container{Name: c.Name, Series: Series{Gap: gapStartup}})
+		} else {
+			steady.Containers = append(steady.Containers, c)
+		}
+	}
+	slices.SortFunc(steady.Pending, func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
+	return &steady
+}
+
 // Has reports whether a container has a usage.
 func (p *Pod) Has(container string) bool {
 	for i := range p.Containers {
@@ -188,7 +209,9 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 		s.Node.Detail = Detail{}
 	}
 
-	u.advance(&s.Node, r.Node)
+	node := r.Node
+	node.Memory = cmp.Or(node.Memory, Unknown) // Unlike a container, a node always has a working set.
+	u.advance(&s.Node, node)
 	s.Pods = u.pods(prev, r.Containers)
 	if r.Detailed {
 		s.setDetails(r, now, l.minWindow)
@@ -214,8 +237,7 @@ func (u *update) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 		}
 		for ; len(samples) > 0 && samples[0].Pod == pod.Name && samples[0].Namespace == pod.Namespace; samples = samples[1:] {
 			c := Container{Name: samples[0].Name}
-			// Kubelets list finished containers with zero memory. Retain no state for those.
-			if samples[0].Memory > 0 {
+			if u.isMeasured(&samples[0]) {
 				c.Series = before.series(len(all)-start, c.Name)
 				u.advance(&c.Series, samples[0].Sample)
 			}
@@ -232,6 +254,16 @@ func (u *update) pods(prev *Snapshot, samples []ContainerSample) []Pod {
 		pods = append(pods, pod)
 	}
 	return pods
+}
+
+// isMeasured reports whether a sample has the memory of a running container. Kubelets list finished containers
+// with a working set of zero, but a running container has one too if all its memory is swapped out or is
+// inactive page cache. Only the pod's status tells the two apart.
+func (u *update) isMeasured(sample *ContainerSample) bool {
+	if sample.Memory == 0 {
+		return u.isRunning != nil && u.isRunning(sample.ContainerRef)
+	}
+	return sample.Memory > 0
 }
 
 func countPods(samples []ContainerSample) (n int) {

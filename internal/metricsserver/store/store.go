@@ -36,6 +36,9 @@ type Config struct {
 	// MaxAge is how long a snapshot is served, and how long a usage is carried from one
 	// snapshot to the next. Zero means three times Resolution.
 	MaxAge time.Duration
+	// IsRunning reports whether the status of a pod shows a container as running. It is called for containers
+	// with a working set of zero, which otherwise count as finished. It is optional.
+	IsRunning func(ContainerRef) bool
 	// Observer is optional.
 	Observer Observer
 }

@@ -69,18 +69,19 @@ func TestRates(t *testing.T) {
 		"the window is the kubelet's":    warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
 		"idle":                           warm(scrape{30, 1015, old, "0m/15s"}),
 		"fresh container":                {{0, 5, -10, "500m/10s"}},
-		"still starting":                 {{0, 4, -4, ""}, {15, 7, -4, "200m/15s"}},
+		"still starting":                 {{0, 4, -4, "1000m/4s"}, {15, 7.6, -4, "400m/19s"}, {30, 10.6, -4, "200m/15s"}},
 		"fresh and older than a period":  {{0, 10, -40, "250m/40s"}},
-		"too fresh":                      {{0, 0.5, -0.1, ""}, {15, 8, -0.1, "500m/15s"}},
-		"restart":                        warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
-		"restart a moment ago":           warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, "200m/15s"}),
+		"too fresh":                      {{0, 0.5, -1, ""}, {15, 8, -1, "500m/16s"}, {30, 11, -1, "200m/15s"}},
+		"restart":                        warm(scrape{30, 2, 20, held}, scrape{45, 5, 20, "200m/15s"}),
+		"restart a moment ago":           warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, held}, scrape{60, 7, 29.9, "200m/15s"}),
+		"crash loop":                     warm(scrape{30, 1, 25, held}, scrape{45, 1, 40, held}, scrape{60, 1, 55, held}, scrape{75, 1, 70, "200m/5s"}),
 		"restart with a higher counter":  {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
 		"restart once a period":          {{0, 10, -10, "1000m/10s"}, {15, 10.5, 4.5, "1000m/10.5s"}, {30, 11, 19, "1000m/11s"}},
-		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, "200m/20s"}),
+		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, held}, scrape{60, 7, 25, "200m/15s"}),
 		"start time drifts":              warm(scrape{30, 1018, -50, "200m/15s"}),
 		"start time jumps":               warm(scrape{30, 1018, 16, held}, scrape{45, 1021, 16, "200m/15s"}),
-		"start time follows the clock":   warm(scrape{30, 1018, 27, "200m/15s"}),
-		"earlier instance comes back":    warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 1020, old, "200m/10s"}, scrape{60, 12, 20, "300m/40s"}),
+		"start time follows the clock":   warm(scrape{30, 1018, 27, "200m/15s"}, scrape{45, 1021, 27, "200m/15s"}),
+		"earlier instance comes back":    warm(scrape{30, 2, 20, held}, scrape{45, 1020, old, held}, scrape{60, 12, 20, held}, scrape{75, 15, 20, "200m/15s"}),
 		"same sample again":              warm(scrape{15, 1015, old, held}, scrape{45, 1030, old, "500m/30s"}),
 		"older sample":                   warm(scrape{10, 1010, old, held}, scrape{45, 1030, old, "500m/30s"}),
 		"counter reset":                  warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}),
@@ -230,6 +231,35 @@ func TestPodKeepsItsOtherContainers(t *testing.T) {
 			t.Errorf("the pod's time is %d, %s: not that of its earliest container", at, window)
 		}
 	})
+}
+
+func TestWorkingSetOfZero(t *testing.T) {
+	for name, test := range map[string]struct {
+		container string
+		memory    int64
+		want      string
+	}{
+		"running":      {"app", 0, "app 1000m/15s"},
+		"not reported": {"app", Unknown, ""},
+		"finished":     {"init", 0, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := New(Config{Resolution: period, IsRunning: func(c ContainerRef) bool { return c.Name == "app" }})
+			s.Add(target("a"))
+			for _, at := range []float64{0, 15} {
+				empty := sample(at, 100+at, -9000)
+				empty.Memory = test.memory
+				put(s, "a", &Report{Node: empty, Containers: []ContainerSample{container(test.container, empty)}})
+				time.Sleep(period)
+			}
+			if got := served(s, "a"); got != test.want {
+				t.Errorf("%s: got %q, want %q", name, got, test.want)
+			}
+			if u, ok := s.Snapshot("a").NodeUsage(); ok {
+				t.Errorf("%s: a node without a working set is served: %+v", name, u)
+			}
+		})
+	}
 }
 
 func TestPodOnTwoNodes(t *testing.T) {
