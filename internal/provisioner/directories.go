@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
@@ -25,6 +27,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		Pools:             dirpool.Node{ID: p.cfg.NodeID, StateDir: p.cfg.StateDir, Root: p.cfg.RootDir, New: p.cfg.NewNode},
 		EvictionThreshold: p.cfg.EvictionThreshold,
 		NoErase:           p.cfg.NoErase,
+		PVsAsOf:           p.watchedPVs,
 		Events:            p.recorder,
 		Registerer:        p.cfg.Registerer,
 		Log:               p.cfg.Log,
@@ -47,6 +50,15 @@ func (p *Provisioner) addDirectories() (err error) {
 		}
 	})
 	return nil
+}
+
+// watchedPVs spares a cluster the list of all PVs before each deletion of a directory volume. On a single node
+// that list is short.
+func (p *Provisioner) watchedPVs(ctx context.Context, asOf *v1.PersistentVolume) ([]*v1.PersistentVolume, bool) {
+	if p.cfg.SingleNode || p.populator == nil {
+		return nil, false
+	}
+	return p.populator.PVsAsOf(ctx, asOf)
 }
 
 // Undelete takes a directory volume out of the trash, and describes the outcome.

@@ -405,8 +405,9 @@ func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) err
 		return errStale
 	}
 
-	isOwnPV := func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }
-	if err := p.checkUnused(ctx, v.hostPath(), pools, isOwnPV); err != nil {
+	others := exceptPV(v.name)
+	others.asOf = v.pv
+	if err := p.checkUnused(ctx, v.hostPath(), pools, others); err != nil {
 		return err
 	}
 	if period := p.trashPeriod(v); period > 0 {

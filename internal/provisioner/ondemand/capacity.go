@@ -10,25 +10,33 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
 
+// refreshPeriod is how often unchanged capacities are written again, as often as a kubelet reports an unchanged
+// Node. The API server stores nothing for such a request.
+const refreshPeriod = 5 * time.Minute
+
 // publish reports the available bytes of each class to the scheduler: on every change, and once per
-// syncPeriod to restore deleted objects.
+// refreshPeriod to restore deleted objects.
 func (p *Provisioner) publish(ctx context.Context, availableBytes map[string]int64) error {
-	isCurrent := maps.Equal(availableBytes, p.published) && time.Since(p.publishedAt) < syncPeriod
+	refresh := time.Since(p.refreshedAt) >= refreshPeriod
+	isCurrent := maps.Equal(availableBytes, p.published) && !refresh
 	if p.cfg.SingleNode || isCurrent {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	p.publishedAt = time.Time{}
-	if err := p.writeCapacities(ctx, availableBytes); err != nil {
+	if err := p.writeCapacities(ctx, availableBytes, refresh); err != nil {
+		p.refreshedAt = time.Time{}
 		return fmt.Errorf("publish CSIStorageCapacity: %w", err)
 	}
 	p.published = availableBytes
-	p.publishedAt = time.Now()
+	if refresh {
+		p.refreshedAt = time.Now()
+	}
 	return nil
 }
 
@@ -43,47 +51,78 @@ func (p *Provisioner) withdraw(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
 	defer cancel()
-	if err := p.writeCapacities(ctx, nil); err != nil {
+	if err := p.writeCapacities(ctx, nil, false); err != nil {
 		p.cfg.Log.Warn("cannot withdraw storage capacity", "err", err)
 	}
 }
 
 // writeCapacities creates, updates and deletes the node's CSIStorageCapacity objects, so that they match
-// the available bytes by class.
-func (p *Provisioner) writeCapacities(ctx context.Context, availableBytes map[string]int64) error {
+// the available bytes by class. With refresh, it also writes those that seem to match, which finds the objects
+// that another client has changed or deleted.
+//
+// To select a node's objects, the API server reads those of all nodes. They are therefore listed only at the
+// start, and when a write has failed.
+func (p *Provisioner) writeCapacities(ctx context.Context, availableBytes map[string]int64, refresh bool) error {
 	node, err := p.node(ctx)
 	if err != nil {
 		return err
 	}
-	client := p.cfg.Client.StorageV1().CSIStorageCapacities(p.cfg.Namespace)
-	list, err := client.List(ctx, metav1.ListOptions{LabelSelector: p.selector()})
+	desired := map[string]*storagev1.CSIStorageCapacity{}
+	for class, bytes := range availableBytes {
+		c := p.newCapacity(node, class, bytes)
+		desired[c.Name] = c
+	}
+
+	if p.capacities != nil {
+		err := p.reconcileCapacities(ctx, desired, refresh)
+		isOutdated := apierrors.IsNotFound(err) || apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
+		if !isOutdated {
+			return err
+		}
+	}
+	list, err := p.cfg.Client.StorageV1().CSIStorageCapacities(p.cfg.Namespace).List(ctx, metav1.ListOptions{LabelSelector: p.selector()})
 	if err != nil {
 		return err
 	}
-
-	missing := map[string]*storagev1.CSIStorageCapacity{}
-	for class, bytes := range availableBytes {
-		c := p.newCapacity(node, class, bytes)
-		missing[c.Name] = c
+	p.capacities = map[string]*storagev1.CSIStorageCapacity{}
+	for i := range list.Items {
+		p.capacities[list.Items[i].Name] = &list.Items[i]
 	}
+	return p.reconcileCapacities(ctx, desired, false)
+}
+
+// reconcileCapacities writes the differences between p.capacities and the desired objects. After an error it
+// clears p.capacities, because a request that failed may have taken effect.
+func (p *Provisioner) reconcileCapacities(ctx context.Context, desired map[string]*storagev1.CSIStorageCapacity, refresh bool) error {
+	client := p.cfg.Client.StorageV1().CSIStorageCapacities(p.cfg.Namespace)
 	var errs []error
-	for _, have := range list.Items {
-		switch want := missing[have.Name]; {
-		case want == nil:
-			errs = append(errs, ignoreNotFound(client.Delete(ctx, have.Name, metav1.DeleteOptions{})))
-		case !equality.Semantic.DeepEqual(have.Capacity, want.Capacity):
-			have.Capacity = want.Capacity
-			_, err := client.Update(ctx, &have, metav1.UpdateOptions{})
-			errs = append(errs, err)
+	for name := range p.capacities {
+		if desired[name] == nil {
+			errs = append(errs, ignoreNotFound(client.Delete(ctx, name, metav1.DeleteOptions{})))
 		}
-		delete(missing, have.Name)
 	}
 
-	for _, want := range missing {
-		_, err := client.Create(ctx, want, metav1.CreateOptions{})
+	written := map[string]*storagev1.CSIStorageCapacity{}
+	for name, want := range desired {
+		var err error
+		switch have := p.capacities[name]; {
+		case have == nil:
+			written[name], err = client.Create(ctx, want, metav1.CreateOptions{})
+		case refresh || !equality.Semantic.DeepEqual(have.Capacity, want.Capacity):
+			have.Capacity = want.Capacity
+			written[name], err = client.Update(ctx, have, metav1.UpdateOptions{})
+		default:
+			written[name] = have
+		}
 		errs = append(errs, err)
 	}
-	return errors.Join(errs...)
+
+	err := errors.Join(errs...)
+	if err != nil {
+		written = nil
+	}
+	p.capacities = written
+	return err
 }
 
 // newCapacity returns the object for one class. Its name depends on all fields that are not updated.

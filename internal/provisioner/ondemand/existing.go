@@ -47,12 +47,12 @@ func (p *Provisioner) findAdoptable(ctx context.Context, v *volume, pools []*poo
 		return "", fmt.Errorf("several directories could be adopted: rename all but one of %q", found)
 	}
 
-	err = p.checkUnused(ctx, found[0], pools, func(pv *corev1.PersistentVolume) bool {
+	exempt := func(pv *corev1.PersistentVolume) bool {
 		// An earlier claim of this name may have adopted the directory.
 		isReleasedAdoption := Adopted(pv) && pv.Status.Phase == corev1.VolumeReleased
 		return pv.Name == v.name || isReleasedAdoption
-	})
-	if err != nil {
+	}
+	if err := p.checkUnused(ctx, found[0], pools, otherPVs{exempt: exempt}); err != nil {
 		return "", fmt.Errorf("adopt %s: %w", found[0], err)
 	}
 	return found[0], nil

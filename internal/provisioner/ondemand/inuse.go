@@ -20,9 +20,22 @@ import (
 // errInUse is matched by the error for a directory that has another user.
 var errInUse = errors.New("the directory is in use")
 
-// checkUnused returns an error if a container, another pool or a PersistentVolume uses the storage
-// at a host path. It ignores the PersistentVolumes for which exempt returns true.
-func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
+// otherPVs describes the PersistentVolumes that must not refer to a directory. The zero value means all.
+type otherPVs struct {
+	// exempt, if not nil, selects the PersistentVolumes to ignore.
+	exempt func(*corev1.PersistentVolume) bool
+	// asOf, if not nil, is the version of a PersistentVolume that calls for the check. Only the changes up to
+	// that version must be seen then, which needs no list.
+	asOf *corev1.PersistentVolume
+}
+
+// exceptPV returns the PersistentVolumes with another name than the given one.
+func exceptPV(name string) otherPVs {
+	return otherPVs{exempt: func(pv *corev1.PersistentVolume) bool { return pv.Name == name }}
+}
+
+// checkUnused returns an error if a container, another pool or one of others uses the storage at a host path.
+func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*pool, others otherPVs) error {
 	local, _ := localPath(path, pools)
 	user, err := p.inventory.DirectoryUser(ctx, local, dirpool.VolumeAt(path))
 	if err != nil {
@@ -31,11 +44,11 @@ func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*poo
 	if user != "" {
 		return fmt.Errorf("%w: %s", errInUse, user)
 	}
-	return p.checkUnshared(ctx, path, pools, exempt)
+	return p.checkUnshared(ctx, path, pools, others)
 }
 
 // checkUnshared is checkUnused without regard to containers.
-func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
+func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*pool, others otherPVs) error {
 	local, _ := localPath(path, pools)
 	dir := p.inventory.Locate(ctx, local, false)
 	if dir.Err != nil {
@@ -52,7 +65,8 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 		return err
 	}
 	isCandidate := func(pv *corev1.PersistentVolume) bool {
-		return hostPathOf(pv) != "" && !exempt(pv) && helpers.CheckNodeAffinity(pv, node.Labels) == nil
+		isExempt := others.exempt != nil && others.exempt(pv)
+		return hostPathOf(pv) != "" && !isExempt && helpers.CheckNodeAffinity(pv, node.Labels) == nil
 	}
 	check := func(pv *corev1.PersistentVolume) error {
 		otherPath := hostPathOf(pv)
@@ -83,17 +97,27 @@ func (p *Provisioner) checkUnshared(ctx context.Context, path string, pools []*p
 		}
 	}
 
-	// The informer has only this provisioner's volumes.
-	others, err := pvscan.Filter{Match: isCandidate}.List(ctx, p.cfg.Client)
+	candidates, err := p.findPVs(ctx, others.asOf, isCandidate)
 	if err != nil {
 		return err
 	}
-	for _, pv := range others {
+	for _, pv := range candidates {
 		if err := check(pv); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// findPVs returns the matching PersistentVolumes among those that can be used on this node. The informer does not
+// suffice, because it has only this provisioner's volumes. asOf may be nil; see [otherPVs].
+func (p *Provisioner) findPVs(ctx context.Context, asOf *corev1.PersistentVolume, match func(*corev1.PersistentVolume) bool) ([]*corev1.PersistentVolume, error) {
+	if asOf != nil && p.cfg.PVsAsOf != nil {
+		if pvs, ok := p.cfg.PVsAsOf(ctx, asOf); ok {
+			return slices.DeleteFunc(slices.Clone(pvs), func(pv *corev1.PersistentVolume) bool { return !match(pv) }), nil
+		}
+	}
+	return pvscan.Filter{Match: match}.List(ctx, p.cfg.Client)
 }
 
 func hostPathOf(pv *corev1.PersistentVolume) string {

@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -64,6 +66,10 @@ type Config struct {
 	PodsDir string
 	// CheckHostDir, if not nil, returns an error if mountDir is no longer the host's hostDir. Such a pool is not used.
 	CheckHostDir func(hostDir, mountDir string) error
+	// PVsAsOf, if not nil, returns the node's local and hostPath PersistentVolumes without listing those of the
+	// cluster. They must include every change up to the given version of one of them. It returns false if it cannot
+	// ensure that.
+	PVsAsOf func(context.Context, *corev1.PersistentVolume) ([]*corev1.PersistentVolume, bool)
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
 	Pools dirpool.Node
 	// NoErase leaves released volumes, the trash and unfinished purges as they are, even if space runs
@@ -97,7 +103,9 @@ type Provisioner struct {
 	trashClock  trashClock
 	reported    map[string]string // the last reported error, by volume
 	published   map[string]int64  // the capacity last published to the scheduler, in bytes by class
-	publishedAt time.Time
+	refreshedAt time.Time
+	// capacities has the node's CSIStorageCapacity objects by name, as last written. It is nil if they must be listed.
+	capacities map[string]*storagev1.CSIStorageCapacity
 	// blockers maps a host path to the PersistentVolume that checkUnshared last found sharing its storage.
 	blockers map[string]string
 	// trashInUse indicates that the trash of some pool had a volume at the last sync.

@@ -25,8 +25,7 @@ func (p *Provisioner) recoverVolume(ctx context.Context, v *volume, pools []*poo
 		check = p.checkUnshared
 	}
 
-	exemptNone := func(*corev1.PersistentVolume) bool { return false }
-	if err := check(ctx, old.hostPath(), pools, exemptNone); err != nil {
+	if err := check(ctx, old.hostPath(), pools, otherPVs{}); err != nil {
 		return fmt.Errorf("recover volume %s: %w", old.name, err)
 	}
 	if size := requested(v.claim); size > old.dir.Bytes {

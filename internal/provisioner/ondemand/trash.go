@@ -283,7 +283,7 @@ func (p *Provisioner) undeleteInto(ctx context.Context, old, v *volume, pools []
 	}
 
 	if v.dir != nil {
-		if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
+		if err := p.checkUnused(ctx, v.hostPath(), pools, exceptPV(v.name)); err != nil {
 			return fmt.Errorf("stop the pods of claim %s first: %w", claim, err)
 		}
 		if err := p.displace(v); err != nil {
