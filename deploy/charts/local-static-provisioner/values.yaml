@@ -13,6 +13,8 @@ classes:
     fsType: ext4
     namePattern: "*"
     blockCleanerCommand: [/scripts/shred.sh, "2"]
+    # Holdfast only. Labels for the PVs of this class, by which a claim can select them.
+    # labelsForPV: {disk: nvme}
     # true creates the StorageClass too, and so does a map with any of
     # reclaimPolicy, isDefaultClass and provisioner.
     storageClass: false

@@ -67,6 +67,7 @@ tls:
     # Without one, the chart adds a self-signing Issuer.
     existingIssuer:
       enabled: false
+      group: cert-manager.io
       kind: Issuer
       name: my-issuer
     duration: ""
@@ -110,6 +111,8 @@ topologySpreadConstraints: []
 dnsConfig: {}
 resources:
   requests: {cpu: 100m, memory: 200Mi}
+# false runs the pod in a user namespace. Empty means the cluster's default.
+hostUsers:
 podSecurityContext: {}
 securityContext:
   runAsNonRoot: true

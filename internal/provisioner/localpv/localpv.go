@@ -123,6 +123,7 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 	}
 
 	maps.Copy(pv.Labels, s.LabelsForPV)
+	maps.Copy(pv.Labels, class.LabelsForPV)
 	if class.FSType != "" {
 		pv.Spec.Local.FSType = &class.FSType
 	}
@@ -137,8 +138,8 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 	return pv
 }
 
-// LabelChanges returns the labels of nodeLabelsForPV in which pv differs from node. As in a merge
-// patch, nil stands for a label to remove.
+// LabelChanges returns the labels in which pv differs from its class, and those of nodeLabelsForPV in which it
+// differs from node. As in a merge patch, nil stands for a label to remove.
 func LabelChanges(pv *v1.PersistentVolume, node *v1.Node, s *settings.Settings) map[string]*string {
 	changes := map[string]*string{}
 	for _, key := range s.NodeLabelsForPV {
@@ -152,6 +153,13 @@ func LabelChanges(pv *v1.PersistentVolume, node *v1.Node, s *settings.Settings) 
 			changes[key] = &desired
 		case onPV && !onNode:
 			changes[key] = nil
+		}
+	}
+
+	for key, desired := range s.StorageClassMap[pv.Spec.StorageClassName].LabelsForPV {
+		delete(changes, key)
+		if actual, onPV := pv.Labels[key]; !onPV || actual != desired {
+			changes[key] = &desired
 		}
 	}
 	return changes

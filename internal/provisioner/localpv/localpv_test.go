@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -45,6 +46,34 @@ func node(name, hostname, uid string) *v1.Node {
 	return &v1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: name, UID: types.UID("00000000-0000-0000-0000-00000000000" + uid), Labels: map[string]string{v1.LabelHostname: hostname, "zone": "z"},
 	}}
+}
+
+func TestLabelsOfAClass(t *testing.T) {
+	n := node("a", "h", "1")
+	fast := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}}
+	slow := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "slow"}}
+	s := &settings.Settings{
+		NodeLabelsForPV: []string{"zone"}, LabelsForPV: map[string]string{"disk": "any", "team": "db"},
+		StorageClassMap: map[string]settings.Class{"fast": {}, "slow": {}},
+	}
+	earlier := New(n, s, fast, diskprobe.Entry{})
+	s.StorageClassMap["fast"] = settings.Class{LabelsForPV: map[string]string{"disk": "nvme", "zone": "own"}}
+
+	for class, want := range map[*storagev1.StorageClass]map[string]string{
+		fast: {"disk": "nvme", "team": "db", "zone": "own"},
+		slow: {"disk": "any", "team": "db", "zone": "z"},
+	} {
+		pv := New(n, s, class, diskprobe.Entry{})
+		if diff := cmp.Diff(pv.Labels, want); diff != "" {
+			t.Errorf("labels of class %s (-got +want):\n%s", class.Name, diff)
+		}
+		if changes := LabelChanges(pv, n, s); len(changes) > 0 {
+			t.Errorf("a new PV of class %s needs the changes %v", class.Name, changes)
+		}
+	}
+	if diff := cmp.Diff(LabelChanges(earlier, n, s), map[string]*string{"disk": new("nvme"), "zone": new("own")}); diff != "" {
+		t.Errorf("changes of an earlier PV (-got +want):\n%s", diff)
+	}
 }
 
 func TestOwnership(t *testing.T) {

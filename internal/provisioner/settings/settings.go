@@ -85,6 +85,8 @@ type Class struct {
 	// Selector adds terms to the node affinity; any one of them may match.
 	Selector []v1.NodeSelectorTerm `json:"selector,omitempty"`
 
+	// LabelsForPV are set on the new and the unbound PVs of this class. They override the labels for all classes.
+	LabelsForPV map[string]string `json:"labelsForPV,omitempty"`
 	// DeviceSelector selects devices by their properties. The provisioner then creates HostDir and
 	// maintains a link to each of them in it. Default: none.
 	DeviceSelector *diskselector.Selector `json:"deviceSelector,omitempty"`
@@ -212,6 +214,13 @@ func (c Class) validate(usesJobs bool) (p problems) {
 	p.check(c.LostVolumeGracePeriod.Duration >= 0, "lostVolumeGracePeriod: must not be negative")
 	for _, hazard := range c.Allow {
 		oneOf(&p, "allow", hazard, diskprobe.SystemDisk, diskprobe.MountedElsewhere)
+	}
+
+	for _, err := range metavalidation.ValidateLabels(c.LabelsForPV, field.NewPath("labelsForPV")) {
+		p = append(p, err)
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.LabelsForPV)) {
+		p.check(!strings.HasPrefix(key, "holdfast.dev/"), "labelsForPV: %q has the prefix of the provisioner's own labels; use another", key)
 	}
 
 	for glob := range strings.SplitSeq(c.NamePattern, ",") {

@@ -132,6 +132,8 @@ func TestInvalid(t *testing.T) {
 		"minResyncPeriod":                    {"minResyncPeriod": "often"},
 		"maxConcurrentCleanings":             {"maxConcurrentCleanings": "-1"},
 		"labelsForPV":                        {"labelsForPV": "a b: c"},
+		"fast.labelsForPV: Invalid":          classWith("labelsForPV: {a b: c}"),
+		"provisioner's own labels":           classWith("labelsForPV: {holdfast.dev/node-hash-1: c}"),
 		"provisionerNotReadyNodeTaintKey":    {"removeNodeNotReadyTaint": "true"},
 		`fast.volumeMode: "Raw"`:             classWith("volumeMode: Raw"),
 		"fast.blockCleanerCommand: is empty": classWith("blockCleanerCommand: []"),

@@ -25,7 +25,7 @@ spec:
   commonName: {{ $name }}
   dnsNames: {{- include "metrics.dnsNames" . | nindent 4 }}
   issuerRef:
-    group: cert-manager.io
+    group: {{ $issuer.group | default "cert-manager.io" }}
     kind: {{ $issuer.kind }}
     name: {{ $issuer.name }}
   {{- include "metrics.fields" (pick $options "duration" "renewBefore") | nindent 2 }}

@@ -37,6 +37,10 @@ spec:
       serviceAccountName: {{ include "metrics.serviceAccount" . }}
       nodeSelector: {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toYaml | nindent 8 }}
       {{- include "metrics.fields" (dict "hostNetwork" .Values.hostNetwork.enabled "securityContext" $podSecurityContext) | nindent 6 }}
+      {{- /* Unlike in the other fields, false differs from the default. */}}
+      {{- if not (kindIs "invalid" .Values.hostUsers) }}
+      hostUsers: {{ .Values.hostUsers }}
+      {{- end }}
       {{- include "metrics.fields" (pick .Values "priorityClassName" "schedulerName" "affinity" "tolerations" "topologySpreadConstraints" "dnsConfig" "imagePullSecrets") | nindent 6 }}
       containers:
         - name: metrics-server

@@ -29,6 +29,7 @@ classes:
     namePattern: "*-set-pattern"
     blockCleanerCommand: [/set-cleaner, "4002"]
     dirtyVolumePolicy: Wipe
+    labelsForPV: {b: set-class-label}
     selector: [{matchExpressions: [{key: set-selector, operator: Exists}]}]
     allowedTopologies: [{matchLabelExpressions: [{key: zone, values: [set-topology]}]}]
     storageClass: {reclaimPolicy: Retain, isDefaultClass: true, provisioner: set-provisioner}

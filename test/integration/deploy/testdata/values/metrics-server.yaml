@@ -26,7 +26,7 @@ tls:
   clusterDomain: set-domain
   certManager:
     addInjectorAnnotations: true
-    existingIssuer: {enabled: true, kind: ClusterIssuer, name: set-issuer}
+    existingIssuer: {enabled: true, group: set-issuer-group, kind: ClusterIssuer, name: set-issuer}
     duration: 420h
     renewBefore: 43h
     annotations: {a: set-certificate-annotation}
@@ -42,6 +42,7 @@ podDisruptionBudget: {enabled: true, minAvailable: 44%, unhealthyPodEvictionPoli
 schedulerName: set-scheduler
 topologySpreadConstraints: [{topologyKey: set-spread, labelSelector: {}, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}]
 dnsConfig: {searches: [set-search]}
+hostUsers: true
 podSecurityContext: {fsGroup: 4007}
 tmpVolume: {emptyDir: {sizeLimit: 45Mi}}
 extraVolumes: [{name: extra, secret: {secretName: set-volume}}]
