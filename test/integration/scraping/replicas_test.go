@@ -19,7 +19,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func TestThreeReplicas(t *testing.T) {
+// A sharedCluster is a control plane and its simulated nodes, for several replicas.
+type sharedCluster struct {
+	*controlplane.Test
+	kubelets           []*kubeletsim.Kubelet
+	kubeconfig, caFile string
+}
+
+// startSharedCluster returns a cluster in which the replicas have the permissions of upstream's role.
+func startSharedCluster(t *testing.T) sharedCluster {
 	testenv.Need(t, "controlplane")
 	c, ca := controlplane.Start(t, controlplane.Config{}), kubeletsim.NewAuthority()
 	var kubelets []*kubeletsim.Kubelet
@@ -33,10 +41,22 @@ func TestThreeReplicas(t *testing.T) {
 	check(t, err)
 	caFile := filepath.Join(t.TempDir(), "ca.crt")
 	check(t, os.WriteFile(caFile, ca.PEM(), 0o600))
-	start := func(name string) *replica { return startReplica(t, name, kubeconfig, caFile) }
+	return sharedCluster{c, kubelets, kubeconfig, caFile}
+}
+
+func (c sharedCluster) grantLease(t *testing.T) {
+	grant(t, c.Test, "lease", rbacv1.PolicyRule{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{user}, Verbs: []string{"create", "patch"}})
+}
+
+func (c sharedCluster) startReplica(t *testing.T, name string) *replica {
+	return startReplica(t, name, c.kubeconfig, c.caFile)
+}
+
+func TestThreeReplicas(t *testing.T) {
+	c := startSharedCluster(t)
 	connections := func(want int) func() error {
 		return func() error {
-			for i, k := range kubelets {
+			for i, k := range c.kubelets {
 				if _, open := k.Connections(); open != want {
 					return fmt.Errorf("node-%d has %d connections, want %d", i, open, want)
 				}
@@ -44,7 +64,7 @@ func TestThreeReplicas(t *testing.T) {
 			return nil
 		}
 	}
-	one, two, three := start("one"), start("two"), start("three")
+	one, two, three := c.startReplica(t, "one"), c.startReplica(t, "two"), c.startReplica(t, "three")
 
 	t.Log("under upstream's RBAC each scrapes everything, and names the missing rule")
 	testkit.Eventually(t, "all pods are served", serveAll(time.Time{}, one, two, three))
@@ -62,7 +82,7 @@ func TestThreeReplicas(t *testing.T) {
 	stopLoad := keepChecking(t, 10, serveAll(time.Time{}, one, two))
 
 	t.Log("with that rule they share the nodes, and each serves all")
-	grant(t, c, "lease", rbacv1.PolicyRule{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{user}, Verbs: []string{"create", "patch"}})
+	c.grantLease(t)
 	testkit.Eventually(t, "the nodes are sharded", share(one, two, three))
 	testkit.Eventually(t, "the expected connections", connections(1))
 	testkit.Eventually(t, "all pods are served", serveAll(time.Now(), one, two, three))
@@ -74,7 +94,7 @@ func TestThreeReplicas(t *testing.T) {
 	testkit.Eventually(t, "all pods are served", serveAll(killed, one, two))
 
 	t.Log("a new replica gets its share")
-	four := start("four")
+	four := c.startReplica(t, "four")
 	testkit.Eventually(t, "the nodes are sharded", share(one, two, four))
 	testkit.Eventually(t, "all pods are served", serveAll(killed, four))
 
