@@ -37,6 +37,7 @@ type scenario struct {
 	cluster *cluster
 	counters
 	resident         int64         // the mean, in bytes
+	peak             int64         // the most resident bytes from the start to the end of the measurement
 	correct, volumes int           // served at the end
 	untilServed      time.Duration // for a new pod
 }
@@ -44,16 +45,30 @@ type scenario struct {
 // counters are cumulative, until measure converts them to rates a minute.
 type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float64 }
 
-// measureCosts runs all scenarios at once, so that they see the same host.
+// measureCosts runs all scenarios at once, so that they see the same host. A small host cannot simulate several
+// large clusters, so those run one after the other.
 func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) ([]*scenario, error) {
 	all, err := scenarios(o)
 	if err != nil {
 		return nil, err
 	}
+	if !o.large {
+		return all, measureTogether(ctx, o, nodes, all, log)
+	}
+	for _, s := range all {
+		if err := measureTogether(ctx, o, nodes, []*scenario{s}, log.With("name", s.name)); err != nil {
+			return nil, err
+		}
+		s.cluster = nil // frees its memory for the next
+	}
+	return all, nil
+}
+
+func measureTogether(ctx context.Context, o *options, nodes int, all []*scenario, log *slog.Logger) (err error) {
 	log.Info("starting kubelets")
 	for _, s := range all {
 		if s.cluster, err = startCluster(ctx, nodes, s.kubelets); err != nil {
-			return nil, err
+			return err
 		}
 		defer s.cluster.close()
 	}
@@ -74,7 +89,7 @@ func measureCosts(ctx context.Context, o *options, nodes int, log *slog.Logger) 
 			})
 		})
 	}
-	return all, running.Wait()
+	return running.Wait()
 }
 
 // run starts the churn once the server is ready, and measures when settle returns.
@@ -162,6 +177,9 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 	if s.resident, err = server.meanResident(ctx, lasts); err != nil {
 		return err
 	}
+	if s.peak, err = server.takePeak(); err != nil {
+		return err
+	}
 	after, err := s.read(server)
 	minutes := lasts.Minutes()
 	s.counters = counters{
@@ -177,7 +195,6 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 	fmt.Fprintf(&b, "%d nodes, scraped every %.0f s; CPU, traffic and replaced pods are per minute.\n\n", nodes, resolution.Seconds())
 	b.WriteString("| server | kubelets | volume reader | CPU | resident memory | from kubelets | from the pod watch | pods replaced | new pod served after | volumes served |\n")
 	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
-	whose, yes := map[bool]string{false: "upstream", true: "Holdfast"}, map[bool]string{false: "no", true: "yes"}
 	for _, s := range all {
 		cell := func(format func(float64) string, value, base float64) string {
 			if s == all[0] {
@@ -185,22 +202,50 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 			}
 			return fmt.Sprintf("%s (%.2f)", format(value), value/base)
 		}
-		base, server := all[0], whose[!s.upstream]
-		for _, flag := range s.flags {
-			server += " `" + flag + "`"
-		}
-		if s.follower {
-			server += " with a GitOps client"
-		}
-		if s.baseline {
-			server += " (baseline)"
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", server, s.kubelets, yes[s.reader],
+		base := all[0]
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", s.label(), s.kubelets, yesOrNo(s.reader),
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
 			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced,
 			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)
 	}
 	return b.String()
+}
+
+// sizingTable shows the resources that each server has needed for 1,000 pods, from which its requests follow.
+func sizingTable(nodes int, all []*scenario) string {
+	var b strings.Builder
+	b.WriteString("| server | volume reader | CPU per 1000 pods | peak memory per 1000 pods |\n|---|---|--:|--:|\n")
+	thousands := float64(nodes*podsPerNode) / 1000
+	for _, s := range all {
+		millicores := 1000 * s.cpu / float64(time.Minute)
+		fmt.Fprintf(&b, "| %s | %s | %.2fm | %.1f MiB |\n", s.label(), yesOrNo(s.reader), millicores/thousands, float64(s.peak)/(1<<20)/thousands)
+	}
+	return b.String()
+}
+
+// label names a scenario's server in a table.
+func (s *scenario) label() string {
+	label := "Holdfast"
+	if s.upstream {
+		label = "upstream"
+	}
+	for _, flag := range s.flags {
+		label += " `" + flag + "`"
+	}
+	if s.follower {
+		label += " with a GitOps client"
+	}
+	if s.baseline {
+		label += " (baseline)"
+	}
+	return label
+}
+
+func yesOrNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
 }
 
 // systemRows returns the row in the table of the five systems, if both of its cases have run.

@@ -28,7 +28,7 @@ type options struct {
 	holdfast, upstream, page string
 	baseline, profile, rows  string
 	cases                    []string
-	requests                 bool
+	requests, large          bool
 	sizes                    []int
 	resolution, load         time.Duration
 	runs, rounds             int
@@ -41,11 +41,12 @@ func main() {
 	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
 	flag.StringVar(&o.rows, "rows", "", "the `file` in which to save the row for the table of the five systems")
 	flag.BoolVar(&o.requests, "requests", false, "measure requests instead of collecting")
+	flag.BoolVar(&o.large, "large", false, "measure collecting in a large cluster, one case after the other, and the resources to request")
 	flag.DurationVar(&o.resolution, "resolution", 0, "the servers' --metric-resolution (default 15s, as in their manifests; 10s with -requests)")
 	flag.IntVar(&o.rounds, "rounds", 0, "periods over which collecting is measured (default 8; 2 with -requests)")
 	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "with -requests, how long each request is repeated")
 	flag.IntVar(&o.runs, "runs", 3, "with -requests, how often each server is started and measured at each size")
-	flag.Func("nodes", "cluster `sizes`, ascending (default 1000; 100,1000,5000 with -requests)", func(list string) error {
+	flag.Func("nodes", "cluster `sizes`, ascending (default 1000; 5000 with -large; 100,1000,5000 with -requests)", func(list string) error {
 		o.sizes = nil
 		for text := range strings.SplitSeq(list, ",") {
 			n, err := strconv.Atoi(text)
@@ -58,7 +59,7 @@ func main() {
 	})
 	flag.StringVar(&o.baseline, "baseline", "", "an earlier `binary` of Holdfast's, which adds the cases baseline and baseline-reader")
 	flag.StringVar(&o.profile, "profile", "", "after measuring, write a CPU profile of the case default to this `file`, and of the case reader to file.reader")
-	flag.Func("cases", "the `cases` of collecting (default upstream,default,reader,compact; also metadata, gitops and filter)", func(list string) error {
+	flag.Func("cases", "the `cases` of collecting (default upstream,default,reader and, without -large, compact; also metadata, gitops and filter)", func(list string) error {
 		o.cases = strings.Split(list, ",")
 		return nil
 	})
@@ -89,18 +90,22 @@ func run(o *options) error {
 
 func runCosts(ctx context.Context, o *options, log *slog.Logger) error {
 	o.resolution, o.rounds = cmp.Or(o.resolution, 15*time.Second), cmp.Or(o.rounds, 8)
+	// The cases run at once, and more simulated clusters would overload a small host.
+	part, nodes, cases := "metrics", 1000, []string{"upstream", "default", "reader", "compact"}
+	if o.large {
+		part, nodes, cases = "metrics-large", 5000, []string{"upstream", "default", "reader"}
+	}
 	if o.sizes == nil {
-		o.sizes = []int{1000}
+		o.sizes = []int{nodes}
 	}
 	if o.cases == nil {
-		// The cases run at once, and more simulated clusters would overload a small host.
-		o.cases = []string{"upstream", "default", "reader", "compact"}
+		o.cases = cases
 		if o.baseline != "" {
 			o.cases = append(o.cases, "baseline", "baseline-reader")
 		}
 	}
 	table, err := page.Begin(ctx, page.Config{
-		File: o.page, Part: "metrics", VersionCommand: []string{o.holdfast, "--version"}, Method: fmt.Sprintf("Means of %d rounds.", o.rounds),
+		File: o.page, Part: part, VersionCommand: []string{o.holdfast, "--version"}, Method: fmt.Sprintf("Means of %d rounds.", o.rounds),
 	})
 	if err != nil {
 		return err
@@ -113,6 +118,9 @@ func runCosts(ctx context.Context, o *options, log *slog.Logger) error {
 			return fmt.Errorf("%d nodes: %w", nodes, err)
 		}
 		text.WriteString(costTable(nodes, o.resolution, all) + "\n")
+		if o.large {
+			text.WriteString(sizingTable(nodes, all) + "\n")
+		}
 		if err := validateCosts(nodes, all); err != nil {
 			fmt.Print(text.String())
 			return fmt.Errorf("the results for %d nodes are invalid: %w", nodes, err)

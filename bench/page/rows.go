@@ -30,8 +30,10 @@ type Row struct {
 	Measure string `json:"measure"`
 	Setting string `json:"setting"`
 	// Reference names what Holdfast is compared with, if upstream was not measured.
-	Reference string  `json:"reference,omitempty"`
-	Values    []Value `json:"values"`
+	Reference string `json:"reference,omitempty"`
+	// Alternative names a setting with which upstream was measured a second time, if it was.
+	Alternative string  `json:"alternative,omitempty"`
+	Values      []Value `json:"values"`
 }
 
 // A Value is one quantity, of which less is better.
@@ -39,6 +41,8 @@ type Value struct {
 	Unit      string  `json:"unit"`
 	Holdfast  float64 `json:"holdfast"`
 	Reference float64 `json:"reference"`
+	// Alternative is upstream's value with the setting Row.Alternative.
+	Alternative float64 `json:"alternative,omitempty"`
 }
 
 // SaveRows replaces the rows of their systems in a file, which must have a row for each of them. It does nothing

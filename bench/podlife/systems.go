@@ -285,10 +285,16 @@ func pause(i int, period time.Duration) time.Duration {
 	return minPause + time.Duration(fraction*float64(period))
 }
 
-// SystemRows returns the kubelet's rows in the table of the five systems.
-func SystemRows(load Load, ours, upstream *Systems) []page.Row {
+// SystemRows returns the kubelet's rows in the table of the five systems. evented is upstream's kubelet with the
+// feature gate EventedPLEG.
+func SystemRows(load Load, ours, upstream, evented *Systems) []page.Row {
 	quantile := func(q float64, ours, upstream Series) page.Value {
 		return page.Value{Unit: "ms", Holdfast: 1000 * ours.Quantile(q).Seconds(), Reference: 1000 * upstream.Quantile(q).Seconds()}
+	}
+	exit := func(q float64) page.Value {
+		v := quantile(q, ours.Exit, upstream.Exit)
+		v.Alternative = 1000 * evented.Exit.Quantile(q).Seconds()
+		return v
 	}
 	return []page.Row{{
 		System: page.PodConfiguration, Measure: "edited file → the new container runs, p50",
@@ -296,8 +302,8 @@ func SystemRows(load Load, ours, upstream *Systems) []page.Row {
 		Values:  []page.Value{quantile(0.5, ours.Edit, upstream.Edit)},
 	}, {
 		System: page.StatusCache, Measure: "container's exit → its status in the API, p50 / p99",
-		Setting: fmt.Sprintf("%d pods", load.Pods),
-		Values:  []page.Value{quantile(0.5, ours.Exit, upstream.Exit), quantile(0.99, ours.Exit, upstream.Exit)},
+		Setting: fmt.Sprintf("%d pods", load.Pods), Alternative: "`EventedPLEG`",
+		Values: []page.Value{exit(0.5), exit(0.99)},
 	}, {
 		System: page.ResourceAnalyzer, Measure: fmt.Sprintf("CPU of kubelet and runtime per minute, with a Summary every %.0f s", summaryPeriod.Seconds()),
 		Setting: fmt.Sprintf("%d pods, %d files", load.Pods, load.Files),

@@ -22,7 +22,8 @@ var (
 	summaries = flag.Int("summaries", 8, "systems: for how many Summaries the CPU is measured")
 )
 
-// BenchmarkSystems measures the three systems of bin/holdfast-kubelet, and then those of the upstream kubelet.
+// BenchmarkSystems measures the three systems of bin/holdfast-kubelet, and then those of the upstream kubelet,
+// without and with EventedPLEG.
 // Each kubelet has a node and a control plane of its own, which are removed before the next starts.
 func BenchmarkSystems(b *testing.B) {
 	table, err := page.Begin(b.Context(), page.Config{
@@ -34,12 +35,15 @@ func BenchmarkSystems(b *testing.B) {
 	ours := systems(b, "Holdfast", load, func(b *testing.B, n *joined.Node) *kubelet {
 		return startKubelet(b, n, func(*kubeletv1beta1.KubeletConfiguration) {}, *holdfast)
 	})
-	var theirs *podlife.Systems
-	if *upstream != "" {
-		theirs = systems(b, "upstream", load, func(b *testing.B, n *joined.Node) *kubelet { return startUpstream(b, n, *upstream) })
-		check(b, table.SaveRows(*rowsFile, podlife.SystemRows(load, ours, theirs)...))
+	if *upstream == "" {
+		check(b, table.Finish(podlife.SystemsTable(ours, nil)))
+		return
 	}
-	check(b, table.Finish(podlife.SystemsTable(ours, theirs)))
+
+	theirs := systems(b, "upstream", load, func(b *testing.B, n *joined.Node) *kubelet { return startUpstream(b, n, *upstream) })
+	evented := systems(b, "EventedPLEG", load, func(b *testing.B, n *joined.Node) *kubelet { return startUpstream(b, n, *upstream, "EventedPLEG") })
+	check(b, table.SaveRows(*rowsFile, podlife.SystemRows(load, ours, theirs, evented)...))
+	check(b, table.Finish(podlife.SystemsTable(ours, theirs)+"\nUpstream with EventedPLEG:\n\n"+podlife.SystemsTable(ours, evented)))
 }
 
 func systems(b *testing.B, what string, load podlife.Load, start func(*testing.B, *joined.Node) *kubelet) (s *podlife.Systems) {

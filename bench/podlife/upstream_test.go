@@ -35,8 +35,8 @@ type kubelet struct {
 }
 
 // startUpstream runs the upstream kubelet in place of the stopped agent of n, on the same container
-// runtime, until b ends. Its changes to the host are reverted.
-func startUpstream(b *testing.B, n *joined.Node, program string) *kubelet {
+// runtime, with the given feature gates enabled, until b ends. Its changes to the host are reverted.
+func startUpstream(b *testing.B, n *joined.Node, program string, gates ...string) *kubelet {
 	b.Helper()
 	for _, name := range tunables {
 		keep(b, filepath.Join("/proc/sys", name))
@@ -47,6 +47,10 @@ func startUpstream(b *testing.B, n *joined.Node, program string) *kubelet {
 	makeCgroup(b, n.Instance.CgroupParent())
 	return startKubelet(b, n, func(cfg *kubeletv1beta1.KubeletConfiguration) {
 		cfg.FailSwapOn = new(bool)
+		cfg.FeatureGates = map[string]bool{}
+		for _, gate := range gates {
+			cfg.FeatureGates[gate] = true
+		}
 		cfg.VolumePluginDir = n.Instance.Path("upstream", "volume-plugins")
 	}, program)
 }

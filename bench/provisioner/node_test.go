@@ -41,6 +41,7 @@ type node struct {
 	// These are its results. Those that were not measured are zero.
 	startup                          time.Duration
 	offers, withdrawals, turnarounds podlife.Series
+	release                          releaseCost
 	idleCPU, churnCPU                time.Duration // per minute
 	resident                         int64         // bytes
 }
@@ -50,8 +51,12 @@ type condition func(watch.EventType, *v1.PersistentVolume) bool
 
 // startNode starts a provisioner, and waits until all its PVs exist.
 func (c *cluster) startNode(name string, volumes int, isUpstream bool) *node {
+	return c.startNodeWith(c.Kubeconfig(), name, volumes, isUpstream)
+}
+
+func (c *cluster) startNodeWith(kubeconfig, name string, volumes int, isUpstream bool) *node {
 	b := c.b
-	n := &node{b: b, api: c.Admin(), name: name, volumes: volumes, process: c.newProcess(name, isUpstream)}
+	n := &node{b: b, api: c.Admin(), name: name, volumes: volumes, process: c.newProcess(kubeconfig, name, isUpstream)}
 	meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}
 	_, err := n.api.CoreV1().Nodes().Create(b.Context(), &v1.Node{ObjectMeta: meta}, metav1.CreateOptions{})
 	testkit.Must(b, err)
@@ -197,7 +202,7 @@ func (n *node) usage() procfs.Usage {
 	return usage
 }
 
-// createForeignPVs creates copies of an existing PV for other nodes, ten for each.
+// createForeignPVs creates copies of an existing PV for other nodes, ten for each, with the labels of their nodes.
 func (c *cluster) createForeignPVs(count int) {
 	b := c.b
 	pvs := c.Admin().CoreV1().PersistentVolumes()
@@ -208,7 +213,7 @@ func (c *cluster) createForeignPVs(count int) {
 	for i := range count {
 		group.Go(func() error {
 			pv, host := existing.Items[0].DeepCopy(), fmt.Sprint("other-", i/10)
-			pv.ObjectMeta = metav1.ObjectMeta{Name: fmt.Sprint("foreign-", i), Annotations: pv.Annotations}
+			pv.ObjectMeta = metav1.ObjectMeta{Name: fmt.Sprint("foreign-", i), Labels: localpv.NodeLabels(host), Annotations: pv.Annotations}
 			pv.Annotations[localpv.AnnProvisionedBy] = "local-volume-provisioner-" + host
 			pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values = []string{host}
 			_, err := pvs.Create(b.Context(), pv, metav1.CreateOptions{})

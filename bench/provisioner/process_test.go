@@ -53,7 +53,7 @@ type process struct {
 }
 
 // newProcess prepares a provisioner with default flags, and with one class that is named after its node.
-func (c *cluster) newProcess(node string, isUpstream bool) *process {
+func (c *cluster) newProcess(kubeconfig, node string, isUpstream bool) *process {
 	b := c.b
 	p := &process{dir: filepath.Join(c.disks, node), etc: b.TempDir()}
 	mountShared(b, p.dir)
@@ -68,7 +68,7 @@ func (c *cluster) newProcess(node string, isUpstream bool) *process {
 	} else {
 		p.cmd = exec.CommandContext(b.Context(), *program, listen, "--state-dir", b.TempDir(), "--control-socket=")
 	}
-	p.cmd.Env = append(os.Environ(), "MY_NODE_NAME="+node, "KUBECONFIG="+c.Kubeconfig())
+	p.cmd.Env = append(os.Environ(), "MY_NODE_NAME="+node, "KUBECONFIG="+kubeconfig)
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return p
 }

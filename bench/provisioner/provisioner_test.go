@@ -25,6 +25,7 @@ var (
 	rowsFile = flag.String("rows", "", "the file in which to save the row for the table of the five systems")
 	mounts   = flag.Int("mounts", 100, "how many new mounts are timed on each of Holdfast's nodes")
 	claims   = flag.Int("claims", 10, "how many deleted claims are timed")
+	releases = flag.Int("releases", 5, "how many releases of a disk are measured among the PVs of other nodes")
 	foreign  = flag.Int("foreign", 10000, "how many PVs other nodes have")
 	// Go collects garbage every two minutes, which costs as much as the rest of an idle minute. Upstream's minutes
 	// also differ from each other by half, so a shorter period gives no reliable ratio.
@@ -42,13 +43,13 @@ func TestMain(m *testing.M) {
 
 func BenchmarkProvisioner(b *testing.B) {
 	testenv.Need(b, "root", *program)
-	if *claims < 1 || *claims > medium {
-		b.Fatalf("-claims must be from 1 to %d", medium)
+	if *claims < 1 || *releases < 1 || *claims+*releases > medium {
+		b.Fatalf("-claims and -releases must be positive, and together at most %d", medium)
 	}
 	table, err := page.Begin(b.Context(), page.Config{
 		File: *pageFile, Part: "provisioner", VersionCommand: []string{*program, "--version"},
-		Method: fmt.Sprintf("One start, CPU over %.0f s while idle and %.0f s among mounts, %d claims, and %d mounts at each size. %s",
-			idle.Seconds(), churn.Seconds(), *claims, *mounts, describeUpstream(b)),
+		Method: fmt.Sprintf("One start, CPU over %.0f s while idle and %.0f s among mounts, %d claims, %d releases, and %d mounts at each size. %s",
+			idle.Seconds(), churn.Seconds(), *claims, *releases, *mounts, describeUpstream(b)),
 	})
 	testkit.Must(b, err)
 	c := newCluster(b)
@@ -82,6 +83,10 @@ func BenchmarkProvisioner(b *testing.B) {
 	}
 	for n, cpu := range cpuPerMinute(nodes, func() { c.churn(*churn) }) {
 		n.churnCPU = cpu
+	}
+	c.measureReleases(ours, *releases, false)
+	if theirs != nil {
+		c.measureReleases(theirs, *releases, true)
 	}
 
 	testkit.Must(b, table.Finish(format(nodes, theirs, late)))
@@ -154,6 +159,13 @@ func format(nodes []*node, theirs, late *node) string {
 		row("mount → PV visible, p50 / p99", func(n *node) string { return spread(n.offers, 0.99) }),
 		row("unmount → PV withdrawn, p50 / p99", func(n *node) string { return spread(n.withdrawals, 0.99) }),
 		row("claim deleted → PV available, p50 / max", func(n *node) string { return spread(n.turnarounds, 1) }),
+		row("PV released → new PV"+among+", p50 / max", func(n *node) string { return spread(n.release.took, 1) }),
+		row("for that, bytes from the API server / its CPU", func(n *node) string {
+			if len(n.release.took) == 0 {
+				return notMeasured
+			}
+			return fmt.Sprintf("%.0f kB / %s", float64(n.release.bytes)/1000, cpu(n.release.apiServerCPU))
+		}),
 		row("CPU per idle minute"+among, func(n *node) string { return cpu(n.idleCPU) }),
 		row("the same, while unrelated mounts come and go", func(n *node) string { return cpu(n.churnCPU) }),
 		row("resident memory"+among, func(n *node) string { return fmt.Sprintf("%.0f MB", float64(n.resident)/1e6) }),

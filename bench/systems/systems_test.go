@@ -29,6 +29,23 @@ func TestTable(t *testing.T) {
 	}
 }
 
+func TestRatioIsToTheBetterOfUpstreamsValues(t *testing.T) {
+	got := table([]page.Row{
+		{System: page.StatusCache, Measure: "p50 / p99", Setting: "9 pods", Alternative: "a gate", Values: []page.Value{
+			{Unit: "ms", Holdfast: 50, Reference: 500, Alternative: 100}, {Unit: "ms", Holdfast: 100, Reference: 1000, Alternative: 2000},
+		}},
+		{System: page.MetricsServer, Measure: "memory", Setting: "9 nodes", Values: []page.Value{{Unit: "MB", Holdfast: 50, Reference: 200}}},
+	})
+	want := `| system | measure | load | Holdfast | upstream | upstream, tuned | Holdfast ÷ upstream |
+|---|---|---|--:|--:|--:|--:|
+| Status cache | p50 / p99 | 9 pods | 50 ms / 100 ms | 500 ms / 1000 ms | 100 ms / 2000 ms with a gate | 0.50 / 0.10, at upstream's best with or without a gate |
+| Metrics server | memory | 9 nodes | 50 MB | 200 MB | – | 0.25 |
+`
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("table (-want +got):\n%s", diff)
+	}
+}
+
 func TestCaptionNamesEveryVersionAndHost(t *testing.T) {
 	got := caption([]page.Row{
 		{System: page.PodConfiguration, Version: "v1", Host: "Small"},

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/bench/page"
@@ -24,15 +26,24 @@ func caption(rows []page.Row) string {
 	return b.String()
 }
 
-// table formats the rows with all their values.
+// table formats the rows with all their values. If upstream was also measured with another setting, that has a
+// second column.
 func table(rows []page.Row) string {
 	var b strings.Builder
-	b.WriteString("| system | measure | load | Holdfast | upstream | Holdfast ÷ upstream |\n|---|---|---|--:|--:|--:|\n")
+	hasAlternative := slices.ContainsFunc(rows, func(row page.Row) bool { return row.Alternative != "" })
+	if hasAlternative {
+		b.WriteString("| system | measure | load | Holdfast | upstream | upstream, tuned | Holdfast ÷ upstream |\n|---|---|---|--:|--:|--:|--:|\n")
+	} else {
+		b.WriteString("| system | measure | load | Holdfast | upstream | Holdfast ÷ upstream |\n|---|---|---|--:|--:|--:|\n")
+	}
 	for _, row := range rows {
 		ours := cell(row, func(v page.Value) string { return quantity(v.Holdfast, v.Unit) })
 		reference := cell(row, func(v page.Value) string { return quantity(v.Reference, v.Unit) })
 		if row.Reference != "" {
 			reference = fmt.Sprintf("not measured; %s: %s", row.Reference, reference)
+		}
+		if hasAlternative {
+			reference += " | " + alternative(row)
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", row.System, row.Measure, row.Setting, ours, reference, ratios(row))
 	}
@@ -49,12 +60,26 @@ func ratioTable(rows []page.Row) string {
 	return b.String()
 }
 
-func ratios(row page.Row) string {
-	text := cell(row, func(v page.Value) string { return ratio(v.Holdfast / v.Reference) })
-	if row.Reference != "" {
-		return fmt.Sprintf("%s × %s", text, row.Reference)
+func alternative(row page.Row) string {
+	if row.Alternative == "" {
+		return "–"
 	}
-	return text
+	return fmt.Sprintf("%s with %s", cell(row, func(v page.Value) string { return quantity(v.Alternative, v.Unit) }), row.Alternative)
+}
+
+// ratios compares each value with the better of upstream's.
+func ratios(row page.Row) string {
+	text := cell(row, func(v page.Value) string {
+		return ratio(v.Holdfast / min(v.Reference, cmp.Or(v.Alternative, v.Reference)))
+	})
+	switch {
+	case row.Reference != "":
+		return fmt.Sprintf("%s × %s", text, row.Reference)
+	case row.Alternative != "":
+		return fmt.Sprintf("%s, at upstream's best with or without %s", text, row.Alternative)
+	default:
+		return text
+	}
 }
 
 // ratio formats a ratio with two decimals, unless its first digit comes later.

@@ -88,6 +88,9 @@ func cause(err error) error {
 }
 
 // process returns the running process of a component, or nil.
+// PID returns the process ID of a component, which must be running.
+func (c *Cluster) PID(name Component) int { return c.process(name).cmd.Process.Pid }
+
 func (c *Cluster) process(name Component) *process {
 	c.mu.Lock()
 	defer c.mu.Unlock()
