@@ -57,7 +57,7 @@ type Provenance struct {
 	Retired bool
 	// OldHostname is set if the PV selects a hostname label that the node no longer has.
 	OldHostname bool
-	// LabelChanges are the labels that an unbound PV must change to follow the Node's; see
+	// LabelChanges are the labels that an unbound PV must change to follow its Node and its class; see
 	// [localpv.LabelChanges].
 	LabelChanges map[string]*string
 	// JustBound is set if the PV was claimed too recently for a pod to have used it and left.

@@ -41,7 +41,7 @@ func offered(f Facts) Step {
 		return withdraw(err.Error())
 	}
 	if len(f.LabelChanges) > 0 && f.PatchDenied && offeredBlank(f) {
-		return withdraw("has labels that differ from the Node's") // The volume is then offered again.
+		return withdraw("has labels that differ from those of its Node or class") // The volume is then offered again.
 	}
 
 	step := inService(f)
