@@ -87,10 +87,10 @@ func cause(err error) error {
 	return err
 }
 
-// process returns the running process of a component, or nil.
 // PID returns the process ID of a component, which must be running.
 func (c *Cluster) PID(name Component) int { return c.process(name).cmd.Process.Pid }
 
+// process returns the running process of a component, or nil.
 func (c *Cluster) process(name Component) *process {
 	c.mu.Lock()
 	defer c.mu.Unlock()
