@@ -114,11 +114,11 @@ unlink = [[ $$(readlink $(LINK)) != '$(abspath $(BIN))/holdfast' ]] || rm -f $(L
 
 ## ---- Images and packages
 
-images: $(addons) $(BIN)/holdfast runtime $(if $(ON_DEBIAN),$(BIN)/nft) ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
+images: $(addons) $(BIN)/holdfast runtime $(if $(ON_DEBIAN),$(BIN)/_nft) ## build the container images of the node and the add-ons as OCI archives in bin/images, tagged with the version and dev (REGISTRY=, TAG=)
 	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG) dev'
 
-# The nft of the node's image; hack/images/nft.go gives the reason.
-$(BIN)/nft:
+# The nft of the node's image; hack/images/nft.go gives the reason. The underscore hides the tree from Go.
+$(BIN)/_nft:
 	@SUITE=trixie ./hack/sysroot $$($(GO) env GOARCH) $@ nftables
 
 charts: ## package the Helm charts in bin/charts, with the version and the images of "make images" (REGISTRY=, TAG=)
@@ -158,7 +158,7 @@ build-linux-%: sysroot = $(abspath $(BIN))/linux-$*/sysroot
 build-linux-%:
 	@./hack/sysroot $* $(sysroot) libseccomp-dev $$(CGO_ENABLED=0 $(GO) run ./hack/images -packages)
 	@GOARCH=$* CC=$(triplet-$*)-gcc SYSROOT=$(sysroot) CGO_LDFLAGS=-L$(sysroot)/usr/lib/$(triplet-$*) \
-		$(MAKE) --no-print-directory BIN=$(BIN)/linux-$* --always-make build $(BIN)/linux-$*/nft
+		$(MAKE) --no-print-directory BIN=$(BIN)/linux-$* --always-make build $(BIN)/linux-$*/_nft
 
 triplet-amd64 := x86_64-linux-gnu
 triplet-arm64 := aarch64-linux-gnu

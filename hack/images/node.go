@@ -84,8 +84,8 @@ func nodeFiles(ctx context.Context, from source) (map[string]ociimage.File, erro
 		return nil, err
 	}
 	// "make" unpacks that tree on Debian. On another host, the image has the host's nft.
-	if _, err := os.Stat(filepath.Join(from.bin, "nft")); err == nil {
-		if err := replaceNFT(ctx, files, filepath.Join(from.bin, "nft")); err != nil {
+	if _, err := os.Stat(filepath.Join(from.bin, "_nft")); err == nil {
+		if err := replaceNFT(ctx, files, filepath.Join(from.bin, "_nft")); err != nil {
 			return nil, fmt.Errorf("add a newer nft: %w", err)
 		}
 	}
