@@ -63,6 +63,8 @@ func testSuggestedQuota(t *testing.T, s *Server) {
 		"count/daemonsets.apps":   fmt.Sprintf(workload, "Always"),
 		"count/jobs.batch":        fmt.Sprintf(job, "Never"),
 		"count/cronjobs.batch":    fmt.Sprintf(`{schedule: "@daily", jobTemplate: {spec: `+job+`}}`, "Never"),
+
+		"count/ingresses.networking.k8s.io": `{defaultBackend: {service: {name: s, port: {number: 80}}}}`,
 	}
 	// create makes a dry run with an object that counts toward a key.
 	create := func(key corev1.ResourceName) error {

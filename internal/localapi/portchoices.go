@@ -41,10 +41,20 @@ func (p *portChoicesPlugin) Admit(ctx context.Context, a admission.Attributes, _
 		next.Spec = old.Spec // The API ignores the spec of such a request, but stores its annotations.
 	}
 
-	if record := portchoice.Record(&old, &next, p.isAdministrator(ctx, a)); record != "" {
+	if record := portchoice.Record(&old, &next, p.writerOf(ctx, a)); record != "" {
 		metav1.SetMetaDataAnnotation(&service.ObjectMeta, portchoice.Annotation, record)
 	} else {
 		delete(service.Annotations, portchoice.Annotation)
 	}
 	return nil
+}
+
+func (p *portChoicesPlugin) writerOf(ctx context.Context, a admission.Attributes) portchoice.Writer {
+	if !p.isAdministrator(ctx, a) {
+		return portchoice.LimitedUser
+	}
+	if options, ok := a.GetOperationOptions().(*metav1.UpdateOptions); ok && options.FieldManager == "kubectl-annotate" {
+		return portchoice.Voucher
+	}
+	return portchoice.Administrator
 }

@@ -21,6 +21,7 @@ func testPortChoices(t *testing.T, s *Server) {
 		manifest = `{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": {"type": "NodePort", "ports": [{"name": "a", "port": 80}]}}`
 		forged   = `{"metadata": {"managedFields": [{"manager": "test", "operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1",
 			"fieldsV1": {"f:metadata": {"f:annotations": {"f:` + portchoice.Annotation + `": {}}}}}]}}`
+		vouch  = `{"metadata": {"annotations": {"` + portchoice.Annotation + `": "none"}}}`
 		second = "81/TCP,81/TCP/nodePort"
 	)
 	for _, step := range []struct {
@@ -43,7 +44,7 @@ func testPortChoices(t *testing.T, s *Server) {
 		},
 		{"a user attributes the record to the owner", limited, types.MergePatchType, forged, nil, second},
 		{"the owner applies the manifest again", admin, types.ApplyPatchType, manifest, nil, second},
-		{"the owner vouches", admin, types.MergePatchType, `{"metadata": {"annotations": {"` + portchoice.Annotation + `": "none"}}}`, nil, portchoice.None},
+		{"the owner's file has the value that vouches", admin, types.MergePatchType, vouch, nil, second},
 	} {
 		service, err := step.as.Patch(t.Context(), "web", step.kind, []byte(step.patch), metav1.PatchOptions{FieldManager: "test"}, step.subresource...)
 		testkit.Must(t, err)
@@ -52,8 +53,14 @@ func testPortChoices(t *testing.T, s *Server) {
 		}
 	}
 
+	vouched, err := admin.Patch(t.Context(), "web", types.MergePatchType, []byte(vouch), metav1.PatchOptions{FieldManager: "kubectl-annotate"})
+	testkit.Must(t, err)
+	if got := vouched.Annotations[portchoice.Annotation]; got != portchoice.None {
+		t.Errorf("the owner vouches: got %q, want %q", got, portchoice.None)
+	}
+
 	own := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "own"}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
-	own, err := limited.Create(t.Context(), own, metav1.CreateOptions{})
+	own, err = limited.Create(t.Context(), own, metav1.CreateOptions{})
 	testkit.Must(t, err)
 	if got := own.Annotations[portchoice.Annotation]; got != portchoice.All {
 		t.Errorf("a user creates: got %q, want %q", got, portchoice.All)

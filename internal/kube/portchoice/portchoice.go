@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
@@ -29,9 +30,22 @@ const Annotation = "holdfast.dev/untrusted-ports"
 const (
 	// All is the value of a Service that a limited user has created.
 	All = "all"
-	// None is the value with which an administrator vouches for a Service as it is. Removing the annotation does not
+	// None is the value with which a [Voucher] trusts a Service as it is. Removing the annotation does not
 	// do that, because a limited user can forge the records that make "kubectl apply" remove a field.
 	None = "none"
+)
+
+// A Writer is the kind of client that writes a Service.
+type Writer int
+
+const (
+	// LimitedUser is any client but an administrator.
+	LimitedUser Writer = iota
+	// Administrator is trusted with the choices that it changes. That includes the node, which applies the same files
+	// and charts again and again. So a value of [Annotation] in those cannot vouch for what a user has added since.
+	Administrator
+	// Voucher is an administrator's "kubectl annotate".
+	Voucher
 )
 
 // The names of the choices that apply to all ports.
@@ -41,9 +55,11 @@ const (
 	loadBalancerIP = "loadBalancerIP"
 )
 
+const nodePortSuffix = "/nodePort"
+
 func portName(port *v1.ServicePort) string { return fmt.Sprintf("%d/%s", port.Port, port.Protocol) }
 
-func nodePortName(port *v1.ServicePort) string { return portName(port) + "/nodePort" }
+func nodePortName(port *v1.ServicePort) string { return portName(port) + nodePortSuffix }
 
 // Untrusted says which of the ways to publish one port of a Service rest on a limited user's choice.
 type Untrusted struct{ NodePort, LoadBalancer, ExternalIPs bool }
@@ -60,20 +76,28 @@ func Of(service *v1.Service, port *v1.ServicePort) Untrusted {
 	}
 }
 
+// HasUntrustedNodePort reports whether a limited user may have chosen one of a Service's node ports.
+func HasUntrustedNodePort(service metav1.Object) bool {
+	record := service.GetAnnotations()[Annotation]
+	return record == All || strings.Contains(record, nodePortSuffix)
+}
+
 // Record returns the value of [Annotation] after a write of next, or "" for no annotation. old is empty for a creation.
-func Record(old, next *v1.Service, byAdministrator bool) string {
-	stored := old.Annotations[Annotation]
-	if requested := next.Annotations[Annotation]; byAdministrator && requested != "" && requested != stored {
+func Record(old, next *v1.Service, writer Writer) string {
+	stored, requested := old.Annotations[Annotation], next.Annotations[Annotation]
+	addsNoTrust := stored == "" || requested == All
+	if requested != "" && requested != stored && (writer == Voucher || writer == Administrator && addsNoTrust) {
 		return requested
 	}
 
-	before := choices(old)
-	after := choices(withKeptNodePorts(next, old))
+	next = withKeptNodePorts(next, old)
+	before, after := choices(old), choices(next)
 	wasUntrusted := sets.New(strings.Split(stored, ",")...)
+	inherited := inheritedNodePorts(old, next)
 	var untrusted []string
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		previous, existed := before[name]
-		isUntrusted := !byAdministrator
+		isUntrusted := writer == LimitedUser || inherited.Has(name)
 		if existed && previous == after[name] {
 			isUntrusted = stored == All || wasUntrusted.Has(name)
 		}
@@ -89,6 +113,24 @@ func Record(old, next *v1.Service, byAdministrator bool) string {
 		return All
 	}
 	return strings.Join(untrusted, ",")
+}
+
+// inheritedNodePorts returns the names of the choices whose node port is an untrusted one of old. A node port stays
+// when its port is renumbered, so the node's repair of that number must not count as the choice of the node port.
+func inheritedNodePorts(old, next *v1.Service) sets.Set[string] {
+	numbers := sets.New[int32]()
+	for _, port := range old.Spec.Ports {
+		if port.NodePort != 0 && Of(old, &port).NodePort {
+			numbers.Insert(port.NodePort)
+		}
+	}
+	names := sets.New[string]()
+	for _, port := range next.Spec.Ports {
+		if numbers.Has(port.NodePort) {
+			names.Insert(nodePortName(&port))
+		}
+	}
+	return names
 }
 
 // choices returns the values of a Service's choices by their names. A port counts even while the Service is not

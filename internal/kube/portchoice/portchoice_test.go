@@ -26,7 +26,7 @@ func parse(t *testing.T, spec, record string) *v1.Service {
 
 func TestRecord(t *testing.T) {
 	const (
-		admin, user = true, false
+		admin, user = Administrator, LimitedUser
 
 		internal = "ports: [{name: a, port: 80}]"
 		balanced = "type: LoadBalancer, ports: [{name: a, port: 80, nodePort: 30080}]"
@@ -36,7 +36,7 @@ func TestRecord(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
 		old, stored     string
-		byAdministrator bool
+		writer          Writer
 		next, requested string
 		want            string
 	}{
@@ -80,19 +80,25 @@ func TestRecord(t *testing.T) {
 			"the owner's file restores a port on the user's external IP", "externalIPs: [192.0.2.1], ports: [{port: 1}]", All, admin,
 			"externalIPs: [192.0.2.1], ports: [{port: 1}, {port: 443}]", All, "1/TCP,externalIPs",
 		},
-		{"the owner vouches", balanced, All, admin, balanced, None, None},
+		{
+			"the owner's file restores the number of a port with the user's node port", "type: NodePort, ports: [{name: a, port: 1, nodePort: 30500}]", All, admin,
+			"type: NodePort, " + internal, All, "80/TCP/nodePort",
+		},
+		{"the owner's file vouches for the user's port", twoPorts, second, admin, twoPorts, None, second},
+		{"the owner applies an outdated copy", twoPorts, All, admin, twoPorts, second, All},
+		{"the owner vouches", balanced, All, Voucher, balanced, None, None},
 		{"the owner distrusts a Service without a record", balanced, "", admin, balanced, All, All},
 		{"a user touches what the owner has vouched for", balanced, None, user, balanced, "", None},
 		{"a user extends what the owner has vouched for", balanced, None, user, twoPorts, None, second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			old := parse(t, tc.old, tc.stored)
-			got := Record(old, parse(t, tc.next, tc.requested), tc.byAdministrator)
+			got := Record(old, parse(t, tc.next, tc.requested), tc.writer)
 			if got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 			// Admission runs again after a webhook has changed the object.
-			if again := Record(old, parse(t, tc.next, got), tc.byAdministrator); again != got {
+			if again := Record(old, parse(t, tc.next, got), tc.writer); again != got {
 				t.Errorf("got %q from a second call, want %q", again, got)
 			}
 		})

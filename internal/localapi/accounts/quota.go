@@ -22,6 +22,8 @@ spec:
     # These Services publish ports of the host, also on localhost.
     services.loadbalancers: 0
     services.nodeports: 0
+    # Set this to 0 if the node itself downloads through your ingress controller.
+    count/ingresses.networking.k8s.io: 50
     pods: 50
     services: 50
     persistentvolumeclaims: 50

@@ -100,7 +100,7 @@ func (s *syncer) bypassProblems(now time.Time) []health.Problem {
 		}
 		reported[service] = true
 
-		message := fmt.Sprintf("the node has tried to connect to %s, but its requests do not reach this Service, because a limited user has chosen that port", b.frontend)
+		message := fmt.Sprintf("the node has tried to connect to %s, but its requests do not reach this Service, because a limited user or an operator has chosen that port", b.frontend)
 		if s.errRecognize != nil {
 			message += "; no other program of the host reaches the port either, because " + s.errRecognize.Error()
 		}
