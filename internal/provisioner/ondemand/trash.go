@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -264,8 +265,8 @@ func (p *Provisioner) checkNotBoundElsewhere(ctx context.Context, u lifecycle.Un
 	}
 	remedy := "name another claim with --claim"
 	if p.cfg.SingleNode {
-		export := shellword.Command("tar --acls --xattrs --sparse").Flag("-cC", u.Path).Arg(".")
-		remedy = fmt.Sprintf("run %q, or %s", export.Pipe(shellword.Command("holdfast volume import --overwrite", u.Claim)), remedy)
+		restore := copycmd.Copy{From: u.Path, Reader: shellword.Command("holdfast volume import --overwrite", u.Claim)}
+		remedy = fmt.Sprintf("run %q, or %s", restore.Command(), remedy)
 	}
 	return fmt.Errorf("claim %s is bound to %s, which is not a directory volume of this node: %s", u.Claim, claim.Spec.VolumeName, remedy)
 }
