@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
 	"k8s.io/apimachinery/pkg/watch"
 )
 
@@ -20,6 +21,17 @@ import (
 // a watch from such a future version, and silently omits all events until it has reached that
 // version. A watch that resumes after an outage must therefore compare the two versions.
 var errServerBehind = errors.New("the server's resource version went backwards, as after a restore of etcd")
+
+// Lags reports whether a copy of an object, from a watch or from the server's cache, is older than the
+// version that a response to the client has had. It is false for versions that cannot be compared.
+//
+// A copy that lags is a reason to wait for the watch, or to ask the server, and never more. A restore of etcd
+// returns objects to lower versions for good, so the result of a list or of a consistent read always applies,
+// and is not passed to Lags.
+func Lags(cached Object, responded string) bool {
+	order, err := resourceversion.CompareResourceVersion(cached.GetResourceVersion(), responded)
+	return err == nil && order < 0
+}
 
 // mayBeOutage reports whether a request may have failed because the server was down.
 func mayBeOutage(err error) bool { return err != nil && !apierrors.IsTooManyRequests(err) }

@@ -36,6 +36,37 @@ func TestWatchReplacesReads(t *testing.T) {
 	})
 }
 
+// TestRestoredNode returns the Node to an earlier state, with a lower resource version.
+func TestRestoredNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rig := newRig()
+		rig.cfg.Watch = rig.api
+		reporter := rig.start(t)
+		<-reporter.Ready()
+		after(time.Second)
+		snapshot := rig.api.current()
+		rig.machine.setPressure(v1.NodeDiskPressure)
+		after(time.Minute)
+		want := rig.api.current()
+
+		rig.api.set(func() {
+			rig.api.node = snapshot
+			rig.api.watch.Modify(snapshot.DeepCopy())
+		})
+		after(time.Minute)
+		for i, c := range rig.api.current().Status.Conditions {
+			if c.Status != want.Status.Conditions[i].Status {
+				t.Errorf("%s is %s, as in the snapshot", c.Type, c.Status)
+			}
+		}
+		reads := rig.api.count("get node")
+		after(time.Minute)
+		if got := rig.api.count("get node") - reads; got != 0 {
+			t.Errorf("%d reads of the restored Node, want the watch to serve them", got)
+		}
+	})
+}
+
 // TestSilentWatch cuts the node off without ending its watch. The node lifecycle controller then
 // marks it as Unknown, which the kubelet must correct although the watch never reports it.
 func TestSilentWatch(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 )
@@ -44,11 +43,7 @@ func (w *watchedNode) distrust() {
 func (w *watchedNode) notOlderThan(known *v1.Node) *v1.Node {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.node == nil || !w.trusted {
-		return nil
-	}
-	order, err := resourceversion.CompareResourceVersion(w.node.ResourceVersion, known.ResourceVersion)
-	if err != nil || order < 0 {
+	if w.node == nil || !w.trusted || listwatch.Lags(w.node, known.ResourceVersion) {
 		return nil
 	}
 	return w.node

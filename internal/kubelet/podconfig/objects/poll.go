@@ -7,8 +7,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/listwatch"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -48,7 +48,7 @@ func (t *tracker) poll(ctx context.Context) error {
 	return nil
 }
 
-// read returns the object, in a version that is not older than stored. A routine poll queries the API
+// read returns a newer version of the object than stored, or the current one. A routine poll queries the API
 // server's cache, which costs etcd nothing. If the object in that cache is older or missing, the cache may
 // merely lag, so read follows up with a consistent read.
 func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Object, error) {
@@ -69,15 +69,11 @@ func (t *tracker) read(ctx context.Context, stored runtime.Object) (runtime.Obje
 	return s.read(ctx, e.ref)
 }
 
-// notOlder reports whether a is known to be at least as new as b.
+// notOlder reports whether a is at least as new as b.
 func notOlder(a, b runtime.Object) bool {
 	one, isObject := a.(object)
 	two, isOtherObject := b.(object)
-	if !isObject || !isOtherObject {
-		return false
-	}
-	order, err := resourceversion.CompareResourceVersion(one.GetResourceVersion(), two.GetResourceVersion())
-	return err == nil && order >= 0
+	return isObject && isOtherObject && !listwatch.Lags(one, two.GetResourceVersion())
 }
 
 // rereadVolume causes a poll of a claim's PersistentVolume if the change of the claim suggests that

@@ -2,7 +2,7 @@
 // state and sends it to the API server.
 //
 // Its inputs are observations (Report, Refresh), the API's version of each pod (Observe,
-// ObserveMirror) and the workers' lifecycle state.
+// ObserveMirror, ObserveList) and the workers' lifecycle state.
 //
 // It patches the status subresource with a UID precondition, and deletes a pod that is marked for
 // deletion once the node has cleaned it up. A static pod's status is written to its mirror pod. The
@@ -31,7 +31,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
@@ -109,6 +108,10 @@ type entry struct {
 	pod    *v1.Pod      // as last reported; nil before the first report
 	status v1.PodStatus // as last computed; meaningless while pod is nil
 	api    *v1.Pod      // the API's version, or a static pod's mirror; nil if absent
+	// patched is the resource version of the last patch's response, until the watch has caught up with it.
+	patched string
+	// lists counts the calls of ObserveList that have included the pod.
+	lists int
 	// lastInput is the input from which status was computed. It is retained while a static pod has no
 	// mirror, so that ObserveMirror can compute the status again.
 	lastInput *Input
@@ -340,63 +343,6 @@ func (m *Manager) Deadline(pod *v1.Pod) (time.Time, bool) {
 		return time.Time{}, false
 	}
 	return deadline(pod, e.status.StartTime)
-}
-
-// Observe records the API's version of an API pod. A version older than the known one is ignored.
-func (m *Manager) Observe(pod *v1.Pod) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.observeLocked(m.entryLocked(pod.UID), pod)
-}
-
-// ObserveMirror records the mirror of a static pod. mirror is nil if the API has none for this
-// version of the pod.
-func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	e := m.entryLocked(static.UID)
-	if mirror == nil {
-		e.api = nil
-		return
-	}
-	m.observeLocked(e, mirror)
-	// After a restart the manifest directory reports before the API server does. Recompute with the
-	// status that the previous process reported for the containers that are still running.
-	// Otherwise each restart would show them as unready until their probes succeed again.
-	if in := e.lastInput; in != nil && stillRunning(&mirror.Status, &e.status) {
-		in.Previous = fromMirror(mirror)
-		in.Others = mirror.Status.Conditions
-		in.Now = time.Now()
-		m.computeLocked(e, *in)
-	}
-	e.lastInput = nil
-}
-
-// stillRunning reports whether both statuses show the pod running the same containers.
-func stillRunning(before, now *v1.PodStatus) bool {
-	if before.Phase != v1.PodRunning || terminal(now) {
-		return false
-	}
-	sameID := func(a, b v1.ContainerStatus) bool { return a.ContainerID == b.ContainerID }
-	return slices.EqualFunc(before.ContainerStatuses, now.ContainerStatuses, sameID)
-}
-
-func (m *Manager) observeLocked(e *entry, pod *v1.Pod) {
-	if e.setAPI(pod) && e.pod != nil {
-		m.markDirtyLocked(e)
-	}
-}
-
-// setAPI stores pod as the API's version and reports true, unless the stored version is at least as
-// new.
-func (e *entry) setAPI(pod *v1.Pod) bool {
-	if e.api != nil && e.api.UID == pod.UID {
-		if order, err := resourceversion.CompareResourceVersion(pod.ResourceVersion, e.api.ResourceVersion); err == nil && order <= 0 {
-			return false
-		}
-	}
-	e.api = pod
-	return true
 }
 
 // Forget drops every pod for which retain returns false. It is meant for pods that have neither a

@@ -63,6 +63,7 @@ type job struct {
 	entry    *entry
 	status   v1.PodStatus
 	api      *v1.Pod // the API's version of the pod
+	lists    int     // entry.lists at the start
 	mirror   bool    // api is the mirror of a static pod
 	finished bool    // the node has cleaned the pod up
 
@@ -93,7 +94,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		e.startingSince = time.Time{}
 		m.inFlight++
 		return &job{
-			entry: e, status: *e.status.DeepCopy(), api: e.api,
+			entry: e, status: *e.status.DeepCopy(), api: e.api, lists: e.lists,
 			mirror: staticpod.IsStatic(e.pod), finished: e.finished, noopPatch: e.noopPatch,
 		}, 0
 	}
@@ -140,14 +141,7 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	e := j.entry
 	e.sending = false
 	e.withheld = j.running && terminal(&j.status) && !terminal(&j.api.Status)
-	e.deleted = e.deleted || j.deleted
-	e.noopPatch = j.noopPatch
-	if j.gone && e.api == j.api {
-		e.api = nil // until the watch reports it again
-	}
-	if api != nil {
-		e.setAPI(api) // the watch may already have delivered a newer version
-	}
+	e.recordOutcome(j, api)
 
 	again := e.dirty || err != nil // dirty if it changed while in flight
 	e.dirty = false

@@ -19,6 +19,10 @@ import (
 // handleDelivery merges a delivery into the desired pods and dispatches the resulting updates. A delivery
 // is one report from a source of pods, such as the API server or the manifest directory.
 func (l *Loop) handleDelivery(d desired.Delivery) {
+	if d.Source == staticpod.SourceAPI && d.Kind == desired.Full {
+		// A pod that equals its last delivery causes no update, although a restore of etcd may have undone a patch.
+		l.cfg.Statuses.ObserveList(d.Pods)
+	}
 	for _, u := range l.cfg.Desired.Merge(d, time.Now()) {
 		if len(u.Pods) > 0 {
 			l.cfg.Log.Debug("pods changed", "op", u.Op.String(), "source", u.Source)

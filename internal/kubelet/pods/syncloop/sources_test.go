@@ -111,6 +111,22 @@ func TestRestored(t *testing.T) {
 	})
 }
 
+// The status manager needs each list of the API, even one that changes no pod.
+func TestEveryListIsObserved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		pods := []*v1.Pod{pod("a", "db")}
+		w.Deliver(t.Context(), "file", nil)
+		w.Deliver(t.Context(), "api", pods)
+		w.Loop.Deliver(t.Context(), desired.Delivery{Source: "api", Kind: desired.Delta, Pods: pods})
+		w.Deliver(t.Context(), "api", pods)
+		synctest.Wait()
+		if diff := cmp.Diff([]int{1, 1}, w.listed); diff != "" {
+			t.Errorf("sizes of the observed lists (-want +got):\n%s", diff)
+		}
+	})
+}
+
 // TestDeltaIsNotAFullSet checks that only a full set marks a source as seen.
 func TestDeltaIsNotAFullSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

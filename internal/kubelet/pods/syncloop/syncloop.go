@@ -58,6 +58,7 @@ type workers interface {
 type statuses interface {
 	Observe(pod *v1.Pod)
 	ObserveMirror(static, mirror *v1.Pod)
+	ObserveList(pods []*v1.Pod)
 	Reject(pod *v1.Pod, reason, message string)
 	Block(pod *v1.Pod, reason, message string)
 	Admit(uid types.UID)

@@ -41,6 +41,7 @@ type world struct {
 
 	mu               sync.Mutex
 	log              []string
+	listed           []int // the number of pods in each call of ObserveList
 	infos            map[types.UID]lifecycle.Info
 	runtime          []observed.Pod
 	listErr          error
@@ -158,6 +159,12 @@ func (w *world) end(uids ...types.UID) {
 }
 
 func (w *world) Observe(p *v1.Pod) { w.record("observe %s", p.UID) }
+
+func (w *world) ObserveList(pods []*v1.Pod) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.listed = append(w.listed, len(pods))
+}
 
 func (w *world) ObserveMirror(p, m *v1.Pod) {
 	if m != nil {
