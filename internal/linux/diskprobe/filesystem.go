@@ -41,11 +41,16 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 		return nil, errors.Join(err, dir.Close())
 	}
 
+	if err := checkNotShutDown(fmt.Sprint("/proc/self/fd/", dir.Fd()), &stat); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+
 	id, err := v.identifyMount(dir, m, &stat)
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	return &handle{file: dir, id: id, readOnly: stat.Flags&unix.ST_RDONLY != 0, mount: m, stamp: stampOf(dir, &stat)}, nil
+	readOnly := stat.Flags&unix.ST_RDONLY != 0 || isEmergencyReadOnly(m.options)
+	return &handle{file: dir, id: id, readOnly: readOnly, mount: m, stamp: stampOf(dir, &stat)}, nil
 }
 
 func openDirectory(parent *os.File, name string) (*os.File, error) {

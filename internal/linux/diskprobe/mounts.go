@@ -26,6 +26,7 @@ type mount struct {
 	fsType      string
 	source      string
 	readOnly    bool
+	options     string // of the superblock
 
 	parent   *mount // nil at the top of what is visible
 	children []*mount
@@ -48,8 +49,8 @@ type mountCache struct {
 	readAt time.Time
 }
 
-// maxTableAge bounds how long a renamed directory goes unnoticed. A rename changes the table's
-// text, but the kernel sends no notification for it.
+// maxTableAge bounds how long a renamed directory or a failed filesystem goes unnoticed. Both change the
+// table's text, but the kernel sends no notification for them.
 const maxTableAge = time.Second
 
 func (c *mountCache) get() (*mountTable, error) {
@@ -117,6 +118,7 @@ func newMountTable(infos []*mountinfo.Info) *mountTable {
 			fsType:     info.FSType,
 			source:     info.Source,
 			readOnly:   slices.Contains(strings.Split(info.Options, ","), "ro"),
+			options:    info.VFSOptions,
 		}
 		t.all = append(t.all, m)
 		t.byID[m.id] = m

@@ -13,8 +13,8 @@ import (
 // stampTimeout limits the comparison of stamps at the start of a scan.
 const stampTimeout = time.Second
 
-// A stamp changes whenever a mount point is unmounted, replaced, resized or remounted read-only,
-// and when its root directory is modified. Taking one costs two system calls and an inspection
+// A stamp changes whenever a mount point is unmounted, replaced, resized, shut down or remounted read-only,
+// and when its root directory is modified. Taking one costs three system calls and an inspection
 // twenty, and nearly every scan finds nearly every mount unchanged. Probe and Acquire never rely
 // on stamps.
 type stamp struct {
@@ -49,7 +49,7 @@ const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME | unix.S
 func stampAt(path string) stamp {
 	var stat unix.Statx_t
 	var fs unix.Statfs_t
-	if unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, stampMask, &stat) != nil || unix.Statfs(path, &fs) != nil {
+	if unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, stampMask, &stat) != nil || unix.Statfs(path, &fs) != nil || checkNotShutDown(path, &fs) != nil {
 		return stamp{}
 	}
 	return newStamp(&stat, &fs)
@@ -100,9 +100,11 @@ func (v *view) isUnchanged(e *stampedEntry) bool {
 	if err != nil || device.Sequence != id.Sequence || !sameSerial {
 		return false
 	}
-	if id.Root == "/" {
-		return true
+	table, err := v.mounts()
+	if err != nil || table.byID[e.stamp.mount] == nil {
+		return false
 	}
-	table, err := v.mounts() // the source of a bind mount can be renamed or deleted
-	return err == nil && table.byID[e.stamp.mount] != nil && escape(table.byID[e.stamp.mount].root) == id.Root
+	m := table.byID[e.stamp.mount]
+	hasFailed := !e.ReadOnly && isEmergencyReadOnly(m.options)
+	return !hasFailed && escape(m.root) == id.Root // the source of a bind mount can be renamed or deleted
 }

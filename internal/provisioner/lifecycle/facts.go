@@ -161,7 +161,8 @@ func (f Facts) isUnwritable() bool {
 }
 
 // unwritable is the status of a volume for which isUnwritable is true.
-const unwritable = "is read-only; look for disk errors in the kernel's log, and make it writable, unless it is meant for a class with accessMode ReadOnlyMany"
+const unwritable = "is read-only; if the kernel's log has errors of the disk, stop its pods, and then unmount, repair and mount it; " +
+	"otherwise make it writable, unless it is meant for a class with accessMode ReadOnlyMany"
 
 // hazards returns the reasons against both an offer and a wipe, or nil. It needs Findings.
 func (f Facts) hazards() error { return f.Findings.Check(f.Class.Allow) }

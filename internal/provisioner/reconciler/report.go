@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"syscall"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -48,19 +49,23 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 		s.Mode = localpv.Mode(f.PV)
 		s.Claim = localpv.ClaimName(f.PV)
 		if s.State == lifecycle.StateVanished {
-			s.Hint = vanishedHint(f.PV)
+			s.Hint = vanishedHint(f.PV, f.Entry.Err)
 		}
 	}
 	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
 }
 
-// vanishedHint returns the remedy for a PV whose disk has vanished.
-func vanishedHint(pv *v1.PersistentVolume) shellword.Remedy {
+// vanishedHint returns the remedy for a PV whose disk has vanished with the given error.
+func vanishedHint(pv *v1.PersistentVolume, err error) shellword.Remedy {
 	switch {
 	case localpv.Reclaimable(pv):
 		return "its claim is gone, so delete its PersistentVolume; the disk is still wiped if it returns"
 	case localpv.Released(pv):
 		return "its claim is gone; delete its PersistentVolume if the retained data is lost or no longer needed"
+	case errors.Is(err, syscall.EIO):
+		// While a pod has the failed filesystem mounted, a new mount of the disk gets the same filesystem.
+		return "stop its pods, which keep the failed filesystem mounted, and then unmount, repair and mount its disk; " +
+			"if the disk is lost, delete the claim and then its PersistentVolume"
 	default:
 		return "attach or mount its disk again; if the disk is lost, delete the claim and then its PersistentVolume"
 	}

@@ -145,6 +145,16 @@ func Mount(t testing.TB, source, dir, fsType string) {
 	mount(t, source, dir, fsType, 0, "")
 }
 
+// ShutDown shuts the ext4 or xfs at dir down, as the kernel does after an error.
+func ShutDown(t testing.TB, dir string) {
+	t.Helper()
+	const request, withoutFlush = 0x8004587d, 2 // FS_IOC_SHUTDOWN
+	f, err := os.Open(dir)
+	testkit.Must(t, err)
+	defer f.Close()
+	testkit.Must(t, unix.IoctlSetPointerInt(int(f.Fd()), request, withoutFlush))
+}
+
 // Tmpfs mounts a tmpfs of 64 MiB on dir, which it creates.
 func Tmpfs(t testing.TB, dir string) {
 	t.Helper()

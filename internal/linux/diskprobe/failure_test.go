@@ -1,0 +1,64 @@
+package diskprobe
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+// How a failure shows depends on the kernel, so each case accepts an entry that is read-only or has EIO.
+func TestFailedFilesystem(t *testing.T) {
+	shutDown := func(t *testing.T, _ *disktest.Device, dir string) { disktest.ShutDown(t, dir) }
+	for name, test := range map[string]struct {
+		fsType string
+		fail   func(t *testing.T, d *disktest.Device, dir string)
+	}{
+		"ext4 has an error": {"ext4", func(t *testing.T, d *disktest.Device, dir string) {
+			testkit.Must(t, unix.Mount("", dir, "", unix.MS_REMOUNT, "errors=remount-ro"))
+			testkit.Must(t, os.WriteFile(filepath.Join("/sys/fs/ext4", filepath.Base(d.Path), "trigger_fs_error"), []byte("test"), 0))
+		}},
+		"ext4 is shut down": {"ext4", shutDown},
+		"xfs is shut down":  {"xfs", shutDown},
+		"btrfs cannot write": {"btrfs", func(t *testing.T, d *disktest.Device, dir string) {
+			testkit.Must(t, os.Mkdir(dir+"/new", 0o700))
+			d.Grow(0)
+			f, err := os.Open(dir)
+			testkit.Must(t, err)
+			defer f.Close()
+			if err := unix.Syncfs(int(f.Fd())); err == nil {
+				t.Fatal("a broken disk has accepted a write")
+			}
+			d.Grow(320 * mib) // only the filesystem remembers the error
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Need(t, "root", "loop", "mkfs."+test.fsType)
+			dir := t.TempDir()
+			device := mountedLoop(t, test.fsType, dir+"/disk")
+			inv := slowHostInventory()
+			scan := func() Entry {
+				entries, err := inv.Scan(t.Context(), dir, nil)
+				testkit.Must(t, err)
+				return entries[0]
+			}
+			if e := scan(); e.Err != nil || e.ReadOnly {
+				t.Fatalf("before the failure: error %v, read-only %v", e.Err, e.ReadOnly)
+			}
+
+			test.fail(t, device, dir+"/disk")
+			testkit.Eventually(t, "the failure shows", func() error {
+				if e := scan(); !e.ReadOnly && !errors.Is(e.Err, unix.EIO) {
+					return errors.Join(errors.New("the entry is writable"), e.Err)
+				}
+				return nil
+			})
+		})
+	}
+}
