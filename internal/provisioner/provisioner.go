@@ -56,6 +56,8 @@ type Config struct {
 	ConfigSyncPeriod time.Duration
 	// StateDir contains the records of volumes. Default: each discovery directory contains its own.
 	StateDir string
+	// HostStateDir is the path of StateDir on the host, where the kubelet reads the records. Default: StateDir.
+	HostStateDir string
 	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use. If it
 	// cannot be read, the provisioner works without it and warns. Default: DefaultPodsDir.
 	PodsDir string
@@ -90,6 +92,9 @@ func (c Config) withDefaults() Config {
 	c.ConfigSyncPeriod = cmp.Or(c.ConfigSyncPeriod, DefaultConfigSyncPeriod)
 	c.DiscoveryPeriod = cmp.Or(c.DiscoveryPeriod, DefaultDiscoveryPeriod)
 	c.PodsDir = cmp.Or(c.PodsDir, DefaultPodsDir)
+	if c.HostStateDir == "" || c.StateDir == "" {
+		c.HostStateDir = c.StateDir
+	}
 	c.Namespace = cmp.Or(c.Namespace, metav1.NamespaceDefault)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c
@@ -250,6 +255,8 @@ func (p *Provisioner) addDiscovery() {
 		Events:      p.events,
 		Metrics:     p.metrics,
 		Log:         cfg.Log,
+
+		HostStateDir: cfg.HostStateDir,
 	})
 	p.components.AddReady("populator", pvPopulator.Run, pvPopulator.Synced())
 	p.components.Add("hotplug watcher", watcher.Run)

@@ -27,6 +27,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: MY_POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: HOLDFAST_HOST_STATE_DIR # the hostPath of provisioner-state, where the kubelet reads the records
+              value: /var/lib/holdfast-provisioner/local-static-provisioner
           ports:
             - {name: metrics, containerPort: 8080}
           securityContext: {privileged: true}

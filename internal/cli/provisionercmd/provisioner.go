@@ -56,8 +56,9 @@ sig-storage-local-static-provisioner, and takes over its configuration and volum
 
 MY_NODE_NAME names the node and is required. Cleanup Jobs run JOB_CONTAINER_IMAGE
 in MY_NAMESPACE. The capacity of directory classes is owned by the pod MY_POD_NAME
-with MY_POD_UID, if both are set. The commands in events name that pod too. Long
-flags may be written with one dash.
+with MY_POD_UID, if both are set. The commands in events name that pod too.
+HOLDFAST_HOST_STATE_DIR is the host's path of --state-dir, if that differs, so that
+the kubelet finds the records. Long flags may be written with one dash.
 
 The commands status, wipe, undelete and takeover connect to the running provisioner.
 In a cluster, run them in the provisioner's pod on the node that has the disk. The
@@ -91,6 +92,7 @@ program's name there is /local-provisioner.`,
 		o.JobImage = os.Getenv("JOB_CONTAINER_IMAGE")
 		o.PodName = os.Getenv("MY_POD_NAME")
 		o.PodUID = os.Getenv("MY_POD_UID")
+		o.HostStateDir = os.Getenv("HOLDFAST_HOST_STATE_DIR")
 		o.Command = o.commandLine(name)
 		if err := o.validate(); err != nil {
 			return err

@@ -13,6 +13,7 @@ func FilesystemUUID(r io.ReaderAt, size int64) (string, error) {
 	s := &scanner{r: r, size: size}
 	var uuid []byte
 	switch {
+	case s.unfinished(): // the next mkfs chooses another UUID
 	case s.has(0, "XFSB"):
 		uuid = s.at(32, 16)
 	case s.has(1024+0x38, "\x53\xef"):

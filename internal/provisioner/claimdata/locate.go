@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -177,7 +178,7 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 }
 
 // checkIdentity applies the kubelet's rule for mounting a disk: it must not be provably another
-// disk.
+// disk, or have another filesystem.
 func checkIdentity(ctx context.Context, v *Volume) error {
 	want, err := diskprobe.ParseIdentity(v.pv.Annotations[diskprobe.Annotation])
 	if err != nil || v.pv.Annotations["holdfast.dev/skip-identity-check"] == "true" {
@@ -193,7 +194,7 @@ func checkIdentity(ctx context.Context, v *Volume) error {
 		return fmt.Errorf("PersistentVolume %s was created for %s, but %s is %s: put the volume back; or, if it is lost, %s",
 			v.pv.Name, want.Describe(), v.Path, found.Identity.Describe(), newDiskRemedy(v))
 	}
-	return nil
+	return localvolume.CheckFilesystem(v.pv, want, found.Identity)
 }
 
 // newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.

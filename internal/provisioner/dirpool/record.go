@@ -9,11 +9,12 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
 
 const (
-	recordFile = "volume.json"
+	recordFile = localvolume.DirectoryRecord
 	// recordVersion is the format of the files in this package; internal/FORMATS.md
 	// describes them.
 	recordVersion = 1

@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
@@ -235,7 +236,7 @@ const (
 	preservedWritten = "was written to while no claim had it"
 	preservedResidue = "was left neither blank nor usable by its last wipe"
 	preservedInUse   = "was in use outside Kubernetes before any pod had it"
-	preservedForeign = "was offered by another node, whose data it may hold"
+	preservedForeign = localvolume.PreservedForeign
 	preservedClass   = "was claimed while its StorageClass had the reclaim policy Retain"
 )
 

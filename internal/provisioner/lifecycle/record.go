@@ -13,6 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -136,13 +137,23 @@ func (p *Proof) matches(found *diskprobe.Findings, mode v1.PersistentVolumeMode)
 // dirty reports whether the volume may contain data whose wipe has not been requested.
 func (r Record) dirty() bool { return r.Phase == PhaseUsed || r.Phase == PhaseUnsure }
 
-// Describes reports whether pv is the PV of this record.
-func (r Record) Describes(pv *v1.PersistentVolume) bool {
-	if r.PVUID != "" {
-		return pv.UID == r.PVUID
+// Ownership returns the part of the record that says whose data the volume contains.
+func (r Record) Ownership() localvolume.DiskRecord {
+	return localvolume.DiskRecord{
+		Phase:    string(r.Phase),
+		Identity: r.Identity,
+		Path:     r.Path,
+		PV:       r.PV,
+		PVUID:    r.PVUID,
+		ClaimUID: r.ClaimUID,
+		Released: r.Released,
+		Stamped:  r.Stamped,
+		Preserve: r.Preserve,
 	}
-	return pv.Name == r.PV && pv.Annotations[localpv.AnnIdentity] == r.Identity.String()
 }
+
+// Describes reports whether pv is the PV of this record.
+func (r Record) Describes(pv *v1.PersistentVolume) bool { return r.Ownership().Describes(pv) }
 
 // Observe returns the record updated for the observed state of its PV.
 func (r Record) Observe(pv *v1.PersistentVolume) Record {
@@ -254,7 +265,7 @@ func (r Record) surrendered(id diskprobe.Identity) Record {
 func (r Record) Detach(last *v1.PersistentVolume) Record {
 	if last == nil {
 		r = r.WithoutProgress() // a claim may have been bound, and have written to the wiped part
-	} else if !r.isNewerThan(last) {
+	} else if !r.Ownership().IsNewerThan(last) {
 		r = r.Observe(last)
 	}
 	if r.Phase == PhaseOffered || r.Phase == PhaseWiped {

@@ -7,10 +7,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	helpers "k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -194,18 +194,13 @@ func (e *StaleError) Error() string { return e.Cause + "; " + string(e.Hint) }
 // Stale returns nil if pv agrees with the record r. r is the PV's own record or, if the PV has
 // none, the record of the volume that it names, or zero.
 func Stale(pv *v1.PersistentVolume, r Record, node Node) *StaleError {
-	own := r.Describes(pv)
-	switch {
-	case own && !r.isNewerThan(pv):
+	switch verdict := r.Ownership().Compare(pv); {
+	case verdict == localvolume.Current:
 		return nil
-	case own:
-		// The PV has returned to an earlier state, as after the restore of an older store.
-	case pv.Annotations[localpv.AnnIdentity] == "": // The PV is upstream's, which writes no records.
-		return nil
-	case r.Phase == "" || r.Preserve == preservedForeign:
+	case verdict == localvolume.Unrecorded:
 		return node.CheckOrigin(pv)
-	case r.Phase == PhaseUsed && localpv.Bound(pv) && (localpv.ClaimUID(pv) == r.ClaimUID || node.Retains(r.Tenant(), pv)):
-		// The PV is not the recorded one, but it is bound to the claim that owns the data.
+	case !r.Describes(pv) && r.Phase == PhaseUsed && localpv.Bound(pv) && node.Retains(r.Tenant(), pv):
+		// The PV is not the recorded one, but the data is retained for the name of its claim.
 		return nil
 	}
 
@@ -263,27 +258,6 @@ func (n Node) Outdated(pv *v1.PersistentVolume, t Tenant) *StaleError {
 func OldNodeNameError(pv *v1.PersistentVolume) error {
 	return fmt.Errorf("its PersistentVolume %s was created for another node name, and may have a claim's data; "+
 		`recreate the PersistentVolume for this node: see "Renamed nodes" in docs/cluster/provisioner.md`, pv.Name)
-}
-
-// isNewerThan reports whether pv, the record's own PV, is in a state that the record has already
-// left.
-func (r Record) isNewerThan(pv *v1.PersistentVolume) bool {
-	switch claim := localpv.ClaimUID(pv); {
-	case r.ClaimUID == "":
-		return false
-	case claim == r.ClaimUID:
-		// A wipe follows the claim's deletion, so a PV that is still bound to the claim is an older version.
-		return localpv.Bound(pv) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped)
-	case r.Stamped:
-		return types.UID(pv.Annotations[localpv.AnnLastClaim]) != r.ClaimUID
-	default:
-		// The PV has no AnnLastClaim, because RBAC did not permit the patch. AnnBoundByController serves
-		// instead: a copy from before the binding lacks it. An operator who removes the claimRef to pass
-		// the data on leaves it in place.
-		claimStillExists := r.Phase == PhaseUsed && !r.Released
-		wasEverBound := metav1.HasAnnotation(pv.ObjectMeta, helpers.AnnBoundByController)
-		return claimStillExists && localpv.Unbound(pv) && !wasEverBound
-	}
 }
 
 // stale decides about a PV that contradicts the record of its volume. Nothing about the PV is

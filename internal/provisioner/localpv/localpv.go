@@ -22,6 +22,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
@@ -44,10 +45,8 @@ const (
 	// AnnCondition is the reason of the warning event about the PV's current problem. The status of
 	// a PV has no conditions field.
 	AnnCondition = wellknown.VolumeCondition
-	// AnnLastClaim is the UID of the last claim that the provisioner has seen on the PV. It remains when
-	// an operator removes the claimRef to pass the data on to another claim. That distinguishes such a
-	// PV from a copy that was made before the PV was bound.
-	AnnLastClaim = "holdfast.dev/last-claim"
+	// AnnLastClaim is the UID of the last claim that the provisioner has seen on the PV.
+	AnnLastClaim = localvolume.AnnLastClaim
 	// AnnNodeID is the ID of the standalone node that has the volume. A copy of the node has another.
 	AnnNodeID = "holdfast.dev/node-id"
 )

@@ -1,6 +1,7 @@
 package reconciler
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,10 +16,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
 // probe fills in f.Findings.
@@ -72,9 +75,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	}
 
 	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
-	if id := r.cfg.Node.ID; id != "" {
-		pv.Annotations[localpv.AnnNodeID] = id
-	}
+	maps.Copy(pv.Annotations, r.nodeAnnotations(f.Class))
 	maps.Copy(pv.Labels, r.nodeLabels())
 	if step.Heir != nil {
 		pv.Spec.ClaimRef = localpv.ClaimRef(step.Heir)
@@ -215,17 +216,33 @@ func (r *Reconciler) nodeLabels() map[string]string {
 	return localpv.NodeLabels(r.cfg.Cache.Node().Name)
 }
 
-// recordAnnotations returns the annotations by which a PV repeats its record.
-func recordAnnotations(f lifecycle.Facts) map[string]string {
+// nodeAnnotations returns the annotations that tie a PV of a class to this node's records. The kubelet of a
+// standalone node asks the provisioner, and needs no path.
+func (r *Reconciler) nodeAnnotations(class settings.Class) map[string]string {
 	annotations := map[string]string{}
+	if id := r.cfg.Node.ID; id != "" {
+		annotations[localpv.AnnNodeID] = id
+	}
+	if !r.cfg.Node.Standalone {
+		annotations[localvolume.AnnRecords] = cmp.Or(r.cfg.HostStateDir, class.HostDir)
+	}
+	return annotations
+}
+
+// recordAnnotations returns the annotations by which a PV repeats its record.
+func (r *Reconciler) recordAnnotations(f lifecycle.Facts) map[string]string {
+	annotations := r.nodeAnnotations(f.Class)
 	if id := f.Record.Identity; id.Kind != "" {
 		annotations[localpv.AnnIdentity] = id.String()
 	}
-	if f.Node.ID != "" {
-		annotations[localpv.AnnNodeID] = f.Node.ID
-	}
 	if localpv.Bound(f.PV) {
 		annotations[localpv.AnnLastClaim] = string(f.Record.ClaimUID)
+	}
+
+	// The UUID is recorded once, and only from the disk that the PV was created for.
+	hasFilesystem := isVolume(&f.Record, &f.Entry) && localvolume.HasNodeFilesystem(f.PV, f.Entry.Identity)
+	if hasFilesystem && localpv.Bound(f.PV) && f.PV.Annotations[localvolume.AnnFilesystemUUID] == "" {
+		annotations[localvolume.AnnFilesystemUUID] = f.Entry.Identity.FilesystemUUID
 	}
 	return annotations
 }
@@ -239,7 +256,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	annotations := map[string]any{}
 	spec := map[string]any{}
 	if step.Reason != lifecycle.ReasonStale {
-		for key, value := range recordAnnotations(f) {
+		for key, value := range r.recordAnnotations(f) {
 			if value != f.PV.Annotations[key] {
 				annotations[key] = value
 			}

@@ -61,6 +61,9 @@ type Config struct {
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
+	// HostStateDir is the ledger's state directory as the host names it. It is empty if the records are in
+	// the discovery directories.
+	HostStateDir string
 	// VerifyCache reports whether the cache has contained every PV of this node since the given time.
 	// It is expensive. If it returns false, the cache is being completed.
 	VerifyCache func(ctx context.Context, since time.Time) (bool, error)

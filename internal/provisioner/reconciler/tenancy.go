@@ -21,11 +21,7 @@ func (r *Reconciler) history(pv *v1.PersistentVolume) lifecycle.Record {
 	if own := r.recordOf(pv); own.ID != "" || err != nil {
 		return own
 	}
-	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
-		match := rec.Identity.Compare(id)
-		mayBeSame := match == diskprobe.Unknown && rec.Path == localpv.Path(pv)
-		return match == diskprobe.Same || mayBeSame
-	}))
+	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Ownership().MayBeDiskOf(pv, id) }))
 }
 
 // CheckMount returns an error if a pod must not use pv, which is [localpv.Discovered]. It consults

@@ -52,6 +52,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: MY_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: HOLDFAST_HOST_STATE_DIR
+              value: {{ printf "%s/%s" (.Values.stateDir | toString) $name | quote }}
             - name: JOB_CONTAINER_IMAGE
               value: {{ $image | quote }}
             - name: MY_POD_NAME

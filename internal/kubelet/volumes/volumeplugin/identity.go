@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -36,6 +37,8 @@ func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err erro
 		err = h.checkLocal(ctx, v.PV, v.Claim)
 	case v.PV.Annotations[wellknown.VolumeCondition] == wellknown.VolumeStale:
 		err = errors.New("the provisioner holds it as stale; its events give the reason and the remedy")
+	default:
+		err = localvolume.CheckRecords(v.PV)
 	}
 	if err != nil {
 		return fmt.Errorf("PersistentVolume %s: %w", v.PV.Name, err)
@@ -44,8 +47,9 @@ func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err erro
 }
 
 // checkIdentity fails if path is provably not the disk that a local PersistentVolume was created
-// for: the pod would see another workload's data, or fill the filesystem under a missing mount. If
-// the identity is uncertain, checkIdentity succeeds, since the upstream kubelet does not check at all.
+// for: the pod would see another workload's data, or fill the filesystem under a missing mount. It also
+// fails for a device that no longer has the claim's filesystem. Without any evidence it succeeds, since the
+// upstream kubelet does not check at all.
 func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path string) error {
 	want, ok := recordedIdentity(v)
 	if !ok {
@@ -59,7 +63,7 @@ func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path str
 	case errors.Is(inspected.Err, diskprobe.ErrNotMountPoint):
 		found = "a directory with nothing mounted on it"
 	case want.Compare(inspected.Identity) != diskprobe.Different:
-		return nil
+		return localvolume.CheckFilesystem(v.PV, want, inspected.Identity)
 	case want.Volatile && inspected.Identity.Volatile: // a volatile identity changes on every boot
 		return nil
 	default:

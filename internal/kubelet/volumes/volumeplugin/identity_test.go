@@ -1,13 +1,16 @@
 package volumeplugin
 
 import (
+	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -59,6 +62,26 @@ func TestWrongDiskIsRejected(t *testing.T) {
 		disktest.Link(t, interrupted.Path, link)
 		given(t, h, uid, v)
 		testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+	})
+	t.Run("another filesystem", func(t *testing.T) {
+		device, h := disktest.Loop(t, 16<<20), newHost(t)
+		disktest.Mkfs(t, "ext4", device.Path)
+		v := provisioned(t, volume(podvolumes.Local), device.Path)
+		v.PV.Annotations[localvolume.AnnFilesystemUUID] = diskprobe.New().Inspect(t.Context(), device.Path).Identity.FilesystemUUID
+		given(t, h, uid, v)
+		testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+
+		for _, change := range [][]string{{"mkfs.ext4", "-qF"}, {"blkdiscard", "--force", "--zeroout"}} {
+			disktest.Run(t, change[0], append(change[1:], device.Path)...)
+			_, err := setUpFor(t, h, uid, v)
+			remedy := regexp.MustCompile(localvolume.AnnFilesystemUUID + `=([0-9a-f-]*),`).FindStringSubmatch(fmt.Sprint(err))
+			if remedy == nil {
+				t.Fatalf("after %s: got %v, want an error with the remedy", change[0], err)
+			}
+			v.PV.Annotations[localvolume.AnnFilesystemUUID] = remedy[1]
+			given(t, h, uid, v)
+			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
+		}
 	})
 	t.Run("raw device", func(t *testing.T) {
 		interrupted, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"

@@ -12,10 +12,18 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestStaleVolumeIsNotSetUp(t *testing.T) {
 	marked := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{wellknown.VolumeCondition: wellknown.VolumeStale}}}
+	// The directory of unmarked was passed on to another claim.
+	dir := t.TempDir() + "/pvc-1"
+	testkit.WriteFile(t, dir+"/volume.json", `{"version": 1, "claimUID": "2", "formerClaims": ["1"]}`)
+	unmarked := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pvc-1"}}
+	unmarked.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": wellknown.DirectoryProvisioner}
+	unmarked.Spec.Local = &v1.LocalVolumeSource{Path: dir + "/data"}
+	unmarked.Spec.ClaimRef = &v1.ObjectReference{UID: "1"}
 	rejectAll := func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error {
 		return errors.New("stale")
 	}
@@ -24,6 +32,7 @@ func TestStaleVolumeIsNotSetUp(t *testing.T) {
 		check func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
 	}{
 		"in a cluster": {marked, nil},
+		"not marked":   {unmarked, nil},
 		"standalone":   {&v1.PersistentVolume{}, rejectAll},
 	} {
 		for _, block := range []bool{false, true} {

@@ -22,6 +22,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
@@ -30,7 +31,7 @@ import (
 )
 
 // Subdir contains the records in a state directory or a discovery directory.
-const Subdir = ".holdfast"
+const Subdir = localvolume.RecordsDir
 
 const (
 	version     = 1

@@ -1,0 +1,50 @@
+package localvolume
+
+import (
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+)
+
+func TestCheckFilesystem(t *testing.T) {
+	disk := func(serial, boot, uuid string) diskprobe.Identity {
+		return diskprobe.Identity{Kind: diskprobe.Block, Serial: serial, Boot: boot, Sequence: "1", FilesystemUUID: uuid}
+	}
+	zram := func(boot, uuid string) diskprobe.Identity {
+		id := disk("", boot, uuid)
+		id.Volatile = true
+		return id
+	}
+	for name, test := range map[string]struct {
+		annotation      *string
+		raw             bool
+		recorded, found diskprobe.Identity
+		wantErr         bool
+	}{
+		"after a reboot":                      {new("a"), false, disk("", "1", "a"), disk("", "2", "a"), false},
+		"disks have changed places":           {new("a"), false, disk("", "1", "a"), disk("", "2", "b"), true},
+		"a blank disk has taken the place":    {new("a"), false, disk("", "1", "a"), disk("", "2", ""), true},
+		"formatted again":                     {new("a"), false, disk("s", "1", "b"), disk("s", "1", "b"), true},
+		"the new UUID is accepted":            {new("b"), false, disk("", "1", "a"), disk("", "2", "b"), false},
+		"the blank disk is accepted":          {new(""), false, disk("", "1", "a"), disk("", "2", ""), false},
+		"not formatted yet":                   {nil, false, disk("", "1", ""), disk("", "2", ""), false},
+		"formatted, and not yet recorded":     {nil, false, disk("", "1", ""), disk("", "2", "a"), false},
+		"an earlier PV, with another disk":    {nil, false, disk("", "1", "a"), disk("", "2", "b"), true},
+		"an earlier PV, with its own disk":    {nil, false, disk("s", "1", "a"), disk("s", "2", "b"), false},
+		"a raw device that its pod formats":   {nil, true, disk("", "1", "a"), disk("", "2", "b"), false},
+		"a disk in memory is blank at a boot": {nil, false, zram("1", "a"), zram("2", ""), false},
+	} {
+		pv := &v1.PersistentVolume{}
+		if test.annotation != nil {
+			pv.Annotations = map[string]string{AnnFilesystemUUID: *test.annotation}
+		}
+		if test.raw {
+			pv.Spec.VolumeMode = new(v1.PersistentVolumeBlock)
+		}
+		if err := CheckFilesystem(pv, test.recorded, test.found); (err != nil) != test.wantErr {
+			t.Errorf("%s: got %v, want an error: %v", name, err, test.wantErr)
+		}
+	}
+}
