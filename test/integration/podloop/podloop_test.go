@@ -69,6 +69,7 @@ type noCgroups struct{}
 
 func (noCgroups) Ensure(context.Context, *v1.Pod) (string, error) { return "", nil }
 func (noCgroups) CheckMemoryLimit(*v1.Pod) (bool, error)          { return false, nil }
+func (noCgroups) ContainerUsage(*v1.Pod, string) (uint64, bool)   { return 0, false }
 func (noCgroups) SwapUsage(*v1.Pod, string) uint64                { return 0 }
 func (noCgroups) Destroy(context.Context, types.UID) error        { return nil }
 

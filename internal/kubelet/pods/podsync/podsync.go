@@ -119,6 +119,8 @@ type cgroups interface {
 	// CheckMemoryLimit reports whether the pod's memory limit is lower than its cgroup's. It fails if the
 	// pod's usage does not fit into that limit.
 	CheckMemoryLimit(pod *v1.Pod) (lower bool, err error)
+	// ContainerUsage returns a running container's memory usage without the clean page cache, or false if that is unknown.
+	ContainerUsage(pod *v1.Pod, containerID string) (uint64, bool)
 	// SwapUsage returns the bytes that a running container has in swap, or 0 if they are unknown.
 	SwapUsage(pod *v1.Pod, containerID string) uint64
 	// Destroy kills any remaining processes of a stopped pod and removes its cgroups.

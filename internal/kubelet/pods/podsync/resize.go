@@ -321,7 +321,7 @@ func (r *run) checkUsage(ctx context.Context, z resize) error {
 		return nil
 	}
 
-	usage, err := r.s.cfg.Runtime.MemoryUsage(ctx, z.id)
+	usage, err := r.memoryUsage(ctx, z.id)
 	switch {
 	case err != nil:
 		return err
@@ -332,6 +332,15 @@ func (r *run) checkUsage(ctx context.Context, z resize) error {
 	default:
 		return fmt.Errorf("container %q would need more memory (%d) than its limit (%d) with the swap limit of its new memory request", z.name, usage+excessSwap, limit)
 	}
+}
+
+// memoryUsage returns the bytes that must fit into a container's limit. The runtime's number is the fallback, because it
+// includes the clean page cache, which the kernel would drop.
+func (r *run) memoryUsage(ctx context.Context, id string) (uint64, error) {
+	if usage, ok := r.s.cfg.Cgroups.ContainerUsage(r.pod, id); ok {
+		return usage, nil
+	}
+	return r.s.cfg.Runtime.MemoryUsage(ctx, id)
 }
 
 // excessSwap returns the bytes that a container has in swap beyond its new swap limit. Once the container has

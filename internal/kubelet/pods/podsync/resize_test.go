@@ -230,6 +230,18 @@ func TestResize(t *testing.T) {
 	}
 }
 
+func TestResizeIgnoresCleanPageCache(t *testing.T) {
+	w := newWorld(t, nil)
+	w.size("64Mi")
+	w.mustSync()
+	w.fake.SetProgram("main", crifake.Program{Memory: 50 * mib})
+	w.usage = mib
+	w.size("32Mi")
+	w.mustSync()
+	w.wantMemory(32)
+	w.wantProgress(nil)
+}
+
 // A pod can use more memory than its containers, for example for an emptyDir.
 func TestResizeWaitsForThePodsUsage(t *testing.T) {
 	for name, test := range map[string]struct {

@@ -47,6 +47,7 @@ type world struct {
 	log                []string   // calls to volumes and cgroups, in order
 	lowersPodLimit     bool       // the results of CheckMemoryLimit
 	podLimitErr        error
+	usage              uint64 // of each container, without the clean page cache; 0 if unknown
 	swap               uint64 // each container's bytes in swap
 	waits              map[string]reason.Wait
 	phase              v1.PodPhase
@@ -202,6 +203,8 @@ func (c *worldCgroups) Ensure(_ context.Context, pod *v1.Pod) (string, error) {
 func (c *worldCgroups) CheckMemoryLimit(*v1.Pod) (bool, error) {
 	return c.lowersPodLimit, c.podLimitErr
 }
+
+func (c *worldCgroups) ContainerUsage(*v1.Pod, string) (uint64, bool) { return c.usage, c.usage > 0 }
 
 func (c *worldCgroups) SwapUsage(*v1.Pod, string) uint64 { return c.swap }
 

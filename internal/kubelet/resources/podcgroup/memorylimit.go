@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"strconv"
 
 	v1 "k8s.io/api/core/v1"
@@ -52,9 +53,9 @@ func (t tree) lowersMemoryLimit(group string, want int64) (have int64, lower boo
 	return int64(limit), want < int64(limit)
 }
 
-// checkPodUsage returns an error unless a pod's memory usage is below limit. As upstream, it counts the page cache.
+// checkPodUsage returns an error unless a pod's memory usage is below limit. Unlike upstream, it omits the clean page cache.
 func (t tree) checkPodUsage(group string, limit int64) error {
-	usage, err := t.memoryUsage(group)
+	usage, err := t.usageWithoutCleanCache(group)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -64,6 +65,42 @@ func (t tree) checkPodUsage(group string, limit int64) error {
 		return fmt.Errorf("attempting to set pod memory limit (%d) below current usage (%d)", limit, usage)
 	}
 	return nil
+}
+
+// usageWithoutCleanCache returns a cgroup's bytes in memory, less those that the kernel drops when it gets a lower
+// limit. The files of a tmpfs count, because the kernel lists their pages as anonymous. Without memory.stat,
+// everything counts.
+func (t tree) usageWithoutCleanCache(group string) (uint64, error) {
+	usage, err := t.memoryUsage(group)
+	if err != nil {
+		return 0, err
+	}
+	file, err := t.file("memory", group, "memory.stat")
+	if err != nil {
+		return 0, err
+	}
+	stat, _ := os.ReadFile(file)
+	sum := func(keys ...string) (total uint64) {
+		for _, key := range keys {
+			value, _ := statValue(stat, key)
+			total += value
+		}
+		return total
+	}
+
+	cache, unwritten := sum("total_active_file", "total_inactive_file"), sum("total_dirty", "total_writeback")
+	if t.unified {
+		cache, unwritten = sum("active_file", "inactive_file"), sum("file_dirty", "file_writeback")
+	}
+	clean := cache - min(unwritten, cache)
+	return usage - min(clean, usage), nil
+}
+
+// ContainerUsage returns the bytes that a running container of a pod has in memory, without the clean page cache.
+// It reports false if the container's cgroup cannot be read, as under a runtime with virtual machines.
+func (m *Manager) ContainerUsage(pod *v1.Pod, containerID string) (uint64, bool) {
+	usage, err := m.tree.usageWithoutCleanCache(m.Container(m.Group(pod), containerID))
+	return usage, err == nil
 }
 
 // safeAllocatableMemory returns the memory limit to write for all pods together. While their working set does

@@ -100,6 +100,25 @@ func TestPodMaySwapAfterNoSwap(t *testing.T) {
 	}
 }
 
+func TestCleanCacheDoesNotHoldALimitBack(t *testing.T) {
+	pod := podWith("u1", nothing)
+	pod.Spec.Resources = &v1.ResourceRequirements{Limits: list("1", "5000")}
+	for name, test := range map[string]struct {
+		stat string
+		fits bool
+	}{
+		"written once":       {"file 7000\ninactive_file 7000", true},
+		"read again":         {"file 7000\nactive_file 7000\nfile_mapped 7000", true},
+		"not written yet":    {"file 7000\ninactive_file 7000\nfile_dirty 2000\nfile_writeback 2000", false},
+		"an emptyDir, tmpfs": {"file 7000\nshmem 7000\ninactive_anon 7000\ninactive_file 0", false},
+	} {
+		m := managerWithFiles(t, Config{}, burstablePod, map[string]string{"memory.max": "9000", "memory.current": "8000", "memory.stat": test.stat})
+		if _, err := m.CheckMemoryLimit(pod); (err == nil) != test.fits {
+			t.Errorf("%s: got %v, want the usage to fit: %t", name, err, test.fits)
+		}
+	}
+}
+
 func TestSwapUsage(t *testing.T) {
 	m := managerWithFiles(t, Config{}, burstablePod+"/c1", map[string]string{"memory.swap.current": "4096"})
 	if got := m.SwapUsage(podWith("u1", bound), "c1"); got != 4096 {
