@@ -250,6 +250,22 @@ func TestKubeletRestart(t *testing.T) {
 	}
 }
 
+// TestClockWasSetBack restarts the kubelet an hour before the start of its container.
+func TestClockWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.results(always(true, "", nil))
+		w.runs("c1", time.Now().Add(time.Hour))
+		w.reported["u1"] = v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{Name: "app", ContainerID: "containerd://c1", Started: new(true)}}}
+		w.p.AddPod(pod(probe(startup, 0, 10, 1, 2), probe(readiness, 5, 10, 1, 2)))
+		w.until(15)
+		wantResult(t, w.p.Readiness, "c1", "true")
+		if got := w.events(); strings.Contains(got, "Startup c1 at") {
+			t.Errorf("the startup probe ran again:\n%s", got)
+		}
+	})
+}
+
 // TestSpread checks that the probes of many existing containers start at different times, and at
 // the same offsets on each restart.
 func TestSpread(t *testing.T) {

@@ -127,7 +127,9 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	delay := seconds(w.probe.InitialDelaySeconds)
 	w.schedule = schedule{kind: w.key.kind, probe: w.probe, earliest: now.Add(delay), counted: now.Add(delay)}
 	if !c.StartedAt.IsZero() {
-		w.schedule.earliest = c.StartedAt.Add(delay)
+		// The age is negative if the clock has been set back. A time derived from now follows no later change of the clock.
+		age := max(now.Sub(c.StartedAt), 0)
+		w.schedule.earliest = now.Add(delay - age)
 	}
 	if w.predatesKubelet(c) {
 		w.schedule.earliest = latest(w.schedule.earliest, now.Add(w.key.offset(period(w.probe))))
@@ -136,9 +138,10 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	return true
 }
 
-// predatesKubelet reports whether a previous kubelet process started the container.
+// predatesKubelet reports whether a previous kubelet process started the container. After the clock was set
+// back, such a container's start is in the future.
 func (w *worker) predatesKubelet(c *observed.ContainerStatus) bool {
-	return !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
+	return !c.StartedAt.IsZero() && (c.StartedAt.Before(w.p.began) || c.StartedAt.After(time.Now()))
 }
 
 // adoptStartupResult marks a startup probe as successful if a previous kubelet process reported its
