@@ -71,12 +71,12 @@ func (n *Node) checkMode() error {
 
 // CheckFiles reads the files that c names, and changes nothing. It returns an error for those that
 // are invalid, and a warning for each that is missing or not readable, since the node may be another
-// host or be set up later.
-func (c *Config) CheckFiles() (warnings []string, err error) {
+// host or be set up later. If isOwn says that c is this host's, a missing file that prevents the start is an error too.
+func (c *Config) CheckFiles(isOwn bool) (warnings []string, err error) {
 	var errs []error
 	record := func(setting string, err error) {
 		for _, err := range flatten(err) {
-			if isUnavailable(err) {
+			if errors.Is(err, fs.ErrPermission) || isUnavailable(err) && !isOwn {
 				warnings = append(warnings, fmt.Sprintf("%s: not usable on this host: %v", setting, err))
 			} else {
 				errs = append(errs, fmt.Errorf("%s: %w", setting, err))

@@ -43,8 +43,10 @@ func newValidate(invocation string, opts *options) *cobra.Command {
 		Short: "Report all errors in a configuration",
 		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
 its file and line or flag, the field, and the remedy. An unknown field is an error
-too. A file that is missing on this host is a warning. With --kubeconfig, the
-command also warns if this host does not suit the configuration.
+too. With --kubeconfig, the command also checks that this host suits the
+configuration. For the node's own configuration, /var/lib/kubelet/config.yaml, an
+unsuitable host or a missing file is an error. For any other it is a warning,
+because that configuration may be meant for another host.
 
 A FILE is either a value for --config, or a systemd environment file whose
 variables contain flags. Given neither flags nor an environment file, the command
@@ -64,7 +66,7 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
   ` + invocation + ` config.yaml kubeadm-flags.env
   ` + invocation + ` --config config.yaml --config-dir conf.d --max-pods 50`,
 		RunE: func(cmd *cobra.Command, files []string) error {
-			warnings, err := validate(cmd, opts, files, inPlace)
+			warnings, err := validate(cmd, opts, validation{files: files, inPlace: inPlace, nodeConfig: kubeadmConfig})
 			printWarnings(cmd, unique(warnings))
 			if err != nil {
 				lines := unique(strings.Split(err.Error(), "\n"))
@@ -79,11 +81,19 @@ The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 	return cmd
 }
 
-// validate checks each configuration among files, combined with the flags of the command line and
+// A validation is one run of the command.
+type validation struct {
+	files   []string
+	inPlace bool
+	// nodeConfig is the configuration file of this host's kubelet.
+	nodeConfig string
+}
+
+// validate checks each configuration among the files, combined with the flags of the command line and
 // of the environment files. With inPlace, it prints the static pods that would stay.
-func validate(cmd *cobra.Command, opts *options, files []string, inPlace bool) (warnings []string, err error) {
+func validate(cmd *cobra.Command, opts *options, v validation) (warnings []string, err error) {
 	ctx, flags := cmd.Context(), cmd.Flags()
-	configs, environments := classify(files)
+	configs, environments := classify(v.files)
 	var variables []envfile.Variable
 	hasFlags := len(environments) > 0 || anyKubeletFlag(flags)
 	if !hasFlags && len(configs) <= 1 {
@@ -96,50 +106,66 @@ func validate(cmd *cobra.Command, opts *options, files []string, inPlace bool) (
 
 	sources := opts.Sources()
 	sources.Strict = true
-	if _, err := os.Stat(sources.Dir); sources.Dir != "" && errors.Is(err, fs.ErrNotExist) {
-		warnings = append(warnings, fmt.Sprintf("--config-dir: not usable on this host: %v", err))
-		sources.Dir = ""
-	}
 	if len(configs) == 0 {
 		configs = []string{sources.File}
+	}
+	isOwn := func(file string) bool { return isSameFile(file, v.nodeConfig) }
+	if _, err := os.Stat(sources.Dir); sources.Dir != "" && errors.Is(err, fs.ErrNotExist) && !slices.ContainsFunc(configs, isOwn) {
+		warnings = append(warnings, fmt.Sprintf("--config-dir: not usable on this host: %v", err))
+		sources.Dir = ""
 	}
 
 	for _, file := range configs {
 		sources.File = file
 		cfg, ignored, errLoad := opts.load(sources)
-		missing, errFiles := cfg.CheckFiles()
+		missing, errFiles := cfg.CheckFiles(isOwn(file))
 		warnings = slices.Concat(warnings, ignored, missing)
 		errs = append(errs, errLoad, errFiles)
 		_, unreadable := errors.AsType[*fs.PathError](errLoad)
 		switch {
 		case unreadable:
 			// The node is not checked, because the findings would be about the default configuration.
-		case inPlace:
+		case v.inPlace:
 			if cfg.Kubeconfig == "" {
 				warnings = append(warnings, "only static pods were checked: if the node is in a cluster, pass the kubelet's --kubeconfig")
 			}
-			report := checkNode(ctx, &cfg, true)
+			report := checkHandover(ctx, &cfg, true)
 			for _, line := range report.Unaffected {
 				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), line)
 			}
-			for _, finding := range report.Findings {
-				errs = append(errs, errors.New(finding))
-			}
-		case cfg.Kubeconfig != "": // Without --kubeconfig, this is not a node's whole command line.
-			warnings = append(warnings, checkNode(ctx, &cfg, false).Findings...)
+			errs = slices.Concat(errs, asErrors(cfg.CheckHost()), asErrors(report.Findings))
+		case cfg.Kubeconfig == "":
+			// This is not a node's whole command line.
+		case isOwn(file):
+			errs = append(errs, asErrors(cfg.CheckHost())...)
+			warnings = append(warnings, checkHandover(ctx, &cfg, false).Findings...)
+		default:
+			warnings = slices.Concat(warnings, cfg.CheckHost(), checkHandover(ctx, &cfg, false).Findings)
 		}
 	}
 	return warnings, errors.Join(errs...)
 }
 
-// checkNode returns why the kubelet would not start on this host, or would disturb the pods of an
-// upstream kubelet. With needUpstream, the absence of that kubelet is a finding too.
-func checkNode(ctx context.Context, cfg *clusternode.Config, needUpstream bool) handover.Report {
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+func asErrors(findings []string) (errs []error) {
+	for _, finding := range findings {
+		errs = append(errs, errors.New(finding))
+	}
+	return errs
+}
+
+// checkHandover returns why the kubelet would disturb the pods of an upstream kubelet. With needUpstream,
+// the absence of that kubelet is a finding too.
+func checkHandover(ctx context.Context, cfg *clusternode.Config, needUpstream bool) handover.Report {
 	report, err := cfg.CheckHandover(ctx)
 	if err != nil && (needUpstream || !errors.Is(err, clusternode.ErrNoUpstream)) {
 		report.Findings = append(report.Findings, "cannot check whether the upstream kubelet can be replaced: "+err.Error())
 	}
-	report.Findings = append(cfg.CheckHost(), report.Findings...)
 	return report
 }
 

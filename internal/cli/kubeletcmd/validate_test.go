@@ -2,13 +2,17 @@ package kubeletcmd
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/holdfast-dev/holdfast/internal/version"
 	"github.com/holdfast-dev/holdfast/test/harness/distros"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const configHead = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
@@ -103,6 +107,35 @@ func TestValidateFiles(t *testing.T) {
 	}
 	for _, setting := range settings {
 		wantLines(t, stderr, "\n"+setting)
+	}
+}
+
+// What would prevent the start on this host is an error only in this host's own configuration.
+func TestValidateOwnConfiguration(t *testing.T) {
+	dir := t.TempDir()
+	kubeconfig := writeFile(t, dir, "kubeconfig", `{"apiVersion": "v1", "kind": "Config", "current-context": "x",
+		"contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
+		"clusters": [{"name": "x", "cluster": {"server": "https://api.invalid"}}], "users": [{"name": "x", "user": {"token": "t"}}]}`)
+	const suitable = configHead + "failCgroupV1: false\nfailSwapOn: false\n"
+	for name, test := range map[string]struct{ setting, flag, want string }{
+		"nothing":             {},
+		"too little memory":   {setting: "kubeReserved: {memory: 1Pi}\n", want: "would not start on this host"},
+		"no certificate":      {setting: "tlsCertFile: " + dir + "/none\ntlsPrivateKeyFile: " + dir + "/none\n", want: "tlsCertFile: "},
+		"no drop-in location": {flag: "--config-dir=" + dir + "/none", want: "--config-dir"},
+	} {
+		config := writeFile(t, dir, "config.yaml", suitable+test.setting)
+		for _, nodeConfig := range []string{config, kubeconfig} {
+			cmd, opts := &cobra.Command{}, &options{}
+			cmd.SetContext(t.Context())
+			opts.AddTo(cmd.Flags())
+			testkit.Must(t, cmd.Flags().Parse(append(strings.Fields(test.flag), "--kubeconfig", kubeconfig, "--root-dir", dir)))
+
+			warnings, err := validate(cmd, opts, validation{files: []string{config}, nodeConfig: nodeConfig})
+			wantErr := nodeConfig == config && test.want != ""
+			if (err != nil) != wantErr || !strings.Contains(fmt.Sprint(warnings, err), test.want) {
+				t.Errorf("%s: got the warnings %q and the error %v; want %q, as an error: %t", name, warnings, err, test.want, wantErr)
+			}
+		}
 	}
 }
 
