@@ -28,8 +28,8 @@ func (u Unit) link(d dependency) (name string, permanent bool) {
 func (u Unit) permanentPrefix() string { return auxiliaryPrefix(u.Name) + "keeps-" }
 
 // planLinks returns the dependencies that need a link, and those of the auxiliary units that have no use.
-// after has the units that the service itself is ordered after.
-func (u Unit) planLinks(dependencies []dependency, after, auxiliary []string) (missing []dependency, obsolete []string) {
+// after has the units that the service itself is ordered after, and stopsFirst those that are ordered after it.
+func (u Unit) planLinks(dependencies []dependency, after, auxiliary, stopsFirst []string) (missing []dependency, obsolete []string) {
 	used := map[string]bool{}
 	for _, d := range dependencies {
 		name, _ := u.link(d)
@@ -39,7 +39,8 @@ func (u Unit) planLinks(dependencies []dependency, after, auxiliary []string) (m
 		}
 	}
 	for _, name := range auxiliary {
-		if !used[name] && !strings.HasPrefix(name, u.permanentPrefix()) {
+		kept, permanent := strings.CutPrefix(name, u.permanentPrefix())
+		if !used[name] && (!permanent || slices.Contains(stopsFirst, kept)) {
 			obsolete = append(obsolete, name)
 		}
 	}

@@ -33,6 +33,13 @@ type dependency struct {
 	transient bool
 }
 
+// bootTarget is the target that wants an owner's services. It is ordered after each of them.
+const bootTarget = "multi-user.target"
+
+// needsLink reports whether the service itself must not be ordered after the unit. The service cannot lose an order
+// again, but a link can be removed when an owner enables a unit that would close a cycle through bootTarget.
+func (d dependency) needsLink() bool { return d.transient || d.name == bootTarget }
+
 // A hostState is what one sync has observed.
 type hostState struct {
 	units  []systemd.UnitStatus // the services and login sessions, in any state
@@ -75,12 +82,32 @@ func addTransient(names map[string]bool) error {
 	return nil
 }
 
+// orderedAfter returns the units that are ordered after the service, directly or through other units. direct has
+// those of the first kind.
+func (u Unit) orderedAfter(ctx context.Context, conn *systemd.Conn, direct []string) (all []string, _ error) {
+	for queue := slices.Clone(direct); len(queue) > 0; queue = queue[1:] {
+		name := queue[0]
+		isOwn := name == u.Name || strings.HasPrefix(name, auxiliaryPrefix(u.Name))
+		if isOwn || name == "shutdown.target" || slices.Contains(all, name) { // nothing that runs follows shutdown.target
+			continue
+		}
+		all = append(all, name)
+		property, err := conn.GetUnitPropertyContext(ctx, name, "Before")
+		if err != nil {
+			return nil, fmt.Errorf("inspect %s: %w", name, err)
+		}
+		next, _ := property.Value.Value().([]string)
+		queue = append(queue, next...)
+	}
+	return all, nil
+}
+
 // dependencies returns the units that must outlast the service with the given name. stopsFirst has the units that are
 // ordered after that service. They are left out, as are other nodes' services, because systemd breaks a cycle
 // by skipping one of its units.
 func (h hostState) dependencies(service string, stopsFirst []string) []dependency {
 	// A target stops before its services and mounts. These cover what starts at boot while no caller is running.
-	targets := []string{"multi-user.target", "network.target", "network-online.target", "nss-lookup.target", "local-fs.target", "remote-fs.target"}
+	targets := []string{bootTarget, "network.target", "network-online.target", "nss-lookup.target", "local-fs.target", "remote-fs.target"}
 	names := slices.Concat(targets, h.mounts)
 	if h.caller != "" {
 		names = append(names, h.caller)

@@ -64,7 +64,11 @@ func (u Unit) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dependencies := host.dependencies(u.Name, service.before)
+	stopsFirst, err := u.orderedAfter(ctx, conn, service.before)
+	if err != nil {
+		return err
+	}
+	dependencies := host.dependencies(u.Name, stopsFirst)
 	auxiliary := u.auxiliaryUnits(host)
 
 	// While the service is replaced, a copy under another name stands in for it.
@@ -83,7 +87,7 @@ func (u Unit) sync(ctx context.Context) error {
 		auxiliary = slices.DeleteFunc(auxiliary, func(name string) bool { return name != u.standIn() })
 	}
 
-	missing, obsolete := u.planLinks(dependencies, service.after, auxiliary)
+	missing, obsolete := u.planLinks(dependencies, service.after, auxiliary, stopsFirst)
 	for _, d := range missing {
 		if err := u.startLink(ctx, conn, d, service.followStop); err != nil {
 			return err
@@ -133,7 +137,7 @@ func (u Unit) recreate(ctx context.Context, conn *systemd.Conn, dependencies []d
 		}
 	}
 	for _, d := range dependencies {
-		if !d.transient {
+		if !d.needsLink() {
 			after = append(after, d.name)
 		}
 	}

@@ -82,7 +82,7 @@ func TestLinksOfStoppedUnits(t *testing.T) {
 		{"the longest name", dependency{name: strings.Repeat("x", 247) + ".service"}, false},
 	} {
 		link, _ := u.link(c.stopped)
-		if _, obsolete := u.planLinks(nil, nil, []string{link}); (len(obsolete) == 0) != c.stays {
+		if _, obsolete := u.planLinks(nil, nil, []string{link}, nil); (len(obsolete) == 0) != c.stays {
 			t.Errorf("%s: got the obsolete links %q, want the link to stay: %t", c.name, obsolete, c.stays)
 		}
 	}

@@ -92,6 +92,33 @@ func TestOutlastsEveryService(t *testing.T) {
 	}
 }
 
+// A target is ordered after the services that it wants, so it must stop first too if one of them does.
+func TestEnabledClientCausesNoCycle(t *testing.T) {
+	const enable = "{ " + storeUnit + `; printf 'ExecStop=/bin/touch /run/client\n[Unit]\nAfter=pods-a.service\n'; } >/etc/units/client.service
+		printf '[Unit]\nWants=client.service\nAfter=client.service\n' >/etc/units/multi-user.target
+		systemctl daemon-reload; systemctl start multi-user.target`
+	for name, scripts := range map[string][]string{"at boot": {enable}, "while the service runs": {":", enable}} {
+		t.Run(name, func(t *testing.T) {
+			if !systemdhost.Inside(t) {
+				return
+			}
+			u := testUnit("a")
+			u.Command = []string{"/bin/sh", "-c", "ls /run/client >/run/a"}
+			for _, script := range scripts {
+				sh(t, script)
+				mustSync(t, u)
+			}
+			sh(t, shutDown)
+			if log := sh(t, "cat /var/log/console.log"); strings.Contains(log, "ordering cycle") {
+				t.Errorf("systemd found a cycle:\n%s", log)
+			}
+			if got := sh(t, "cat /run/a"); got != "/run/client" {
+				t.Error("the command ran before the client had stopped")
+			}
+		})
+	}
+}
+
 // An owner's script can reuse the name of a transient unit immediately, also while no caller is running.
 func TestLeavesTransientNamesFree(t *testing.T) {
 	if !systemdhost.Inside(t) {
@@ -113,7 +140,7 @@ func TestReplacement(t *testing.T) {
 		return
 	}
 	const (
-		active  = "systemctl list-units --plain --no-legend --state=active 'pods-a*' | cut -d' ' -f1"
+		active  = "systemctl list-units --plain --no-legend --state=active 'pods-a.*' 'pods-a-[ks]*' | cut -d' ' -f1"
 		timeout = "systemctl show --value -p TimeoutStopUSec pods-a"
 	)
 	u := testUnit("a")
