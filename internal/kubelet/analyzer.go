@@ -94,6 +94,7 @@ func newAnalyzerGroup(e *env, objects *objectGroup, resources *resourceGroup, vo
 		PodsCgroup: e.CgroupParent,
 		OnFollow:   pods.journal.ExpectOOMKills,
 		OnKill: func(cgroup string) {
+			e.runtime.oomVictims.Add(cgroup)
 			pods.journal.RecordOOMKill(cgroup)
 			collector.Trigger()
 		},

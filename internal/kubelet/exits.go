@@ -5,20 +5,22 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// A markedRuntime is a runtime whose inspections also say which exits the node has caused.
+// A markedRuntime is a runtime whose inspections also say which exits the node or the OOM killer has caused.
 type markedRuntime struct {
 	*cri.Runtime
-	dirs *poddir.Dirs
+	dirs       *poddir.Dirs
+	oomVictims *systemoom.Victims
 }
 
-func withMarks(cfg *Config, client *cri.Runtime) markedRuntime {
-	return markedRuntime{client, poddir.New(cfg.Dir, cfg.LogDir)}
+func withMarks(cfg *Config, client *cri.Runtime, oomVictims *systemoom.Victims) markedRuntime {
+	return markedRuntime{client, poddir.New(cfg.Dir, cfg.LogDir), oomVictims}
 }
 
 // Inspect reads the marks after the runtime's status, because a mark is written before its container exits.
@@ -30,6 +32,7 @@ func (r markedRuntime) Inspect(ctx context.Context, uid types.UID) (*observed.St
 	if err := r.dirs.ReadMarks(status); err != nil {
 		return nil, err
 	}
+	r.dirs.CorrectOOMKills(status, r.oomVictims.Has)
 	return status, nil
 }
 

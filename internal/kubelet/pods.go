@@ -94,7 +94,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 
 	exits := newJournal(e, dirs)
 	syncer := newSyncer(e, objects, podsync.Config{
-		Runtime:          withMarks(&e.Config, e.runtime.client),
+		Runtime:          withMarks(&e.Config, e.runtime.client, e.runtime.oomVictims),
 		Node:             criNode,
 		NetworkReady:     e.nodeState.NetworkErr,
 		Objects:          objects.store,

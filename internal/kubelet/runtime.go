@@ -10,6 +10,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/systemoom"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
@@ -29,6 +30,8 @@ type runtimeGroup struct {
 	pleg *pleg.Generator
 	// inspected is notified when cache has a new status. The log rotator is its only receiver.
 	inspected notify.Signal
+	// oomVictims receives the OOM kills in the kernel's log, for the inspections.
+	oomVictims *systemoom.Victims
 }
 
 func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
@@ -49,15 +52,16 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
 	cache := observed.NewCache()
 	inspected := notify.NewSignal()
+	oomVictims := &systemoom.Victims{}
 	generator := pleg.New(pleg.Config{
-		Runtime:    withMarks(cfg, client),
+		Runtime:    withMarks(cfg, client, oomVictims),
 		Cache:      cache,
 		Inspected:  inspected,
 		Threshold:  cfg.PLEGThreshold,
 		Registerer: cfg.Metrics,
 		Log:        cfg.logger("pleg"),
 	})
-	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator, inspected: inspected}, nil
+	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator, inspected: inspected, oomVictims: oomVictims}, nil
 }
 
 func (g *runtimeGroup) close() error {

@@ -61,8 +61,8 @@ var accepted = []acceptedDifference{
 	},
 	{"upstream reads a finished pod's limit from its cgroup, which is gone", re(`^killed\.resources\.limits\.memory: Holdfast has 32Mi, upstream <nil>$`)},
 	{
-		"both report containerd's reason, and containerd misses an OOM kill if systemd removes the container's cgroup first",
-		re(`^killed\.containerStatuses\[app]\.state\.terminated\.reason: Holdfast has (OOMKilled, upstream Error|Error, upstream OOMKilled)$`),
+		"upstream reports containerd's reason, and containerd misses an OOM kill if systemd removes the container's cgroup first",
+		re(`^killed\.containerStatuses\[app]\.state\.terminated\.reason: Holdfast has OOMKilled, upstream Error$`),
 	},
 	{
 		"after a restart, upstream can check a resize before it has the container's stats",

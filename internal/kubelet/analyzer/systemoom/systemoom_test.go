@@ -113,3 +113,18 @@ func TestFollow(t *testing.T) {
 		t.Errorf("got %v, want an interrupted read or an inaccessible log", err)
 	}
 }
+
+func TestVictims(t *testing.T) {
+	var v Victims
+	v.Add("")
+	v.Add("/kubepods.slice/kubepods-pod1.slice/cri-containerd-first.scope")
+	if !v.Has("first") || v.Has("other") {
+		t.Errorf("got the victims %q, want only the container first", v.cgroups)
+	}
+	for i := range maxVictims {
+		v.Add(fmt.Sprint("/kubepods/pod1/later", i))
+	}
+	if v.Has("first") || !v.Has("later0") {
+		t.Errorf("got the victims %q, want the last %d", v.cgroups, maxVictims)
+	}
+}

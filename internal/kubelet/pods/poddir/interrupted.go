@@ -23,6 +23,8 @@ const (
 	// unsignalledPrefix means that this stop has not yet signalled the container. If the node dies now, the
 	// container's work goes on.
 	unsignalledPrefix = "unsignalled-"
+	// oomKilledPrefix means that the kernel has logged an OOM kill in that container, which the runtime has missed.
+	oomKilledPrefix = "oom-killed-"
 )
 
 // MarkInterrupted records that the node is about to stop all that runs in status, although the pod's work is not
@@ -121,8 +123,8 @@ func (f *Dirs) ReadMarks(status *observed.Status) error {
 
 // podMarks are the marks of one pod.
 type podMarks struct {
-	dir                      string   // empty if the pod has no directory
-	interrupted, unsignalled []string // IDs
+	dir                                 string   // empty if the pod has no directory
+	interrupted, unsignalled, oomKilled []string // IDs
 }
 
 func (f *Dirs) marks(uid types.UID) (podMarks, error) {
@@ -143,6 +145,9 @@ func (f *Dirs) marks(uid types.UID) (podMarks, error) {
 		}
 		if id, ok := strings.CutPrefix(e.Name(), unsignalledPrefix); ok {
 			m.unsignalled = append(m.unsignalled, id)
+		}
+		if id, ok := strings.CutPrefix(e.Name(), oomKilledPrefix); ok {
+			m.oomKilled = append(m.oomKilled, id)
 		}
 	}
 	return m, nil

@@ -84,7 +84,7 @@ type ContainerStatus struct {
 	StartedAt     time.Time // zero if not started
 	FinishedAt    time.Time // zero if not exited
 	ExitCode      int32
-	Reason        string // from the runtime, such as OOMKilled
+	Reason        string // from the runtime, such as Error; OOMKilled may come from the kernel's log
 	Message       string // the termination message, read from its file or log
 	Image         string // as in the pod spec
 	ImageID       string // the digest reference in use, shown as imageID in the API
