@@ -80,17 +80,27 @@ func (p pair) playBatch(t *testing.T, batch []scenario) {
 		})
 	}
 
+	var snapshot string
 	for _, o := range batch[0].outages() {
 		if barriers = gather(barriers); len(barriers) == 0 {
 			return
 		}
-		p[0].begin(o)
-		p[1].begin(o)
+		if !o.isOfEtcd() {
+			p[0].begin(o)
+			p[1].begin(o)
+		}
 		release(barriers)
 
 		barriers = gather(barriers)
-		p[0].end(o)
-		p[1].end(o)
+		switch o {
+		case etcdSnapshot:
+			snapshot = p[0].Snapshot()
+		case etcdRestore:
+			p[0].Restore(snapshot)
+		default:
+			p[0].end(o)
+			p[1].end(o)
+		}
 		release(barriers)
 	}
 }

@@ -143,6 +143,12 @@ func outageScenarios() []scenario {
 		{name: "reboot-finished", specs: []string{"restartPolicy: OnFailure", setting("PLAN", "0")}, steps: []step{reboot}},
 		{name: "reboot-resize", specs: []string{inMain(burstable)}, steps: []step{reboot.meanwhile(grow)}},
 
+		{name: "restore", specs: probed, steps: []step{
+			snapshotEtcd, exit("main", 1), update, removeFile("ready"), restoreEtcd.until("/v/config/.*value 1"),
+		}},
+		{name: "restore-static", isStatic: true, steps: []step{snapshotEtcd, exit("main", 1), restoreEtcd}},
+		{name: "restore-finished", specs: []string{"restartPolicy: Never"}, steps: []step{snapshotEtcd, exit("main", 0), restoreEtcd}},
+
 		// A container that has run cannot start in the second sandbox.
 		{name: "reboot-init-without-secret", specs: []string{setup(fromSecret)}, steps: []step{initWithoutSecret}},
 		{name: "reboot-init-without-image", specs: []string{setup(ownImage)}, steps: []step{initWithoutImage}},

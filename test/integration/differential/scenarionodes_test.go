@@ -111,14 +111,19 @@ func (h *podHost) startKubelet() {
 	}
 }
 
-// An outage is a time without a kubelet. It affects all pods of a node.
+// An outage is a time without a kubelet, or without the control plane. It affects all pods of a node.
 type outage string
 
 const (
 	kubeletRestart outage = "restart the kubelet"
 	nodeReboot     outage = "reboot the node" // by a power cut
 	kubeletSwitch  outage = "switch to the other kubelet"
+	etcdSnapshot   outage = "take a snapshot of etcd"
+	etcdRestore    outage = "restore that snapshot"
 )
+
+// isOfEtcd reports whether the kubelets keep running.
+func (o outage) isOfEtcd() bool { return o == etcdSnapshot || o == etcdRestore }
 
 // begin stops the kubelet, and in a reboot everything else.
 func (h *podHost) begin(o outage) {

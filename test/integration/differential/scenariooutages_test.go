@@ -22,6 +22,8 @@ var (
 	restart       = step{name: string(kubeletRestart), outage: kubeletRestart, keepsContainers: true, sequel: []step{awaitSync}}
 	switchKubelet = step{name: string(kubeletSwitch), outage: kubeletSwitch, keepsContainers: true, sequel: []step{awaitSync}}
 	reboot        = step{name: string(nodeReboot), outage: nodeReboot}
+	snapshotEtcd  = step{name: string(etcdSnapshot), outage: etcdSnapshot, keepsContainers: true}
+	restoreEtcd   = step{name: string(etcdRestore), outage: etcdRestore, keepsContainers: true}
 )
 
 // awaitSync makes a harmless change to the spec. A kubelet may report a pod before it acts on it, but it reports the next
@@ -59,6 +61,11 @@ func (st step) then(next ...step) step {
 
 // noteOutage keeps what was true before an outage from ending its step.
 func (s *side) noteOutage(o outage) error {
+	if o.isOfEtcd() {
+		// The restored status has the earlier counts. It cannot end the step, because the pod is not at rest by it.
+		clear(s.restartCounts)
+		return nil
+	}
 	if o == kubeletSwitch {
 		s.inherited = s.lastFacts
 	}
