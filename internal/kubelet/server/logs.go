@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -119,9 +120,13 @@ func selectInstance(t target, previous bool) (*observed.ContainerStatus, error) 
 	}
 
 	if previous {
-		// While a container waits to restart, its newest instance is the previous one.
+		// While a container waits to restart, its newest instance is the previous one. The status
+		// keeps it so if the pod ends during that wait.
 		index := 1
-		if isWaiting, _ := waiting(t.pod, t.container); isWaiting {
+		isWaiting, _ := waiting(t.pod, t.container)
+		last := reportedStatus(t.pod, t.container).LastTerminationState.Terminated
+		isLast := last != nil && len(started) > 0 && strings.HasSuffix(last.ContainerID, "://"+started[0].ID)
+		if isWaiting || isLast {
 			index = 0
 		}
 		if len(started) <= index || started[index].State != observed.Exited {

@@ -40,6 +40,12 @@ func TestLogs(t *testing.T) {
 	r.node.set(&observed.Status{UID: "u4", Containers: []observed.ContainerStatus{{ID: "c", Name: "app", State: observed.Running, LogPath: filepath.Join(r.logDir, "none")}}})
 	r.node.set(&observed.Status{UID: "u5", Containers: []observed.ContainerStatus{{ID: "c", Name: "app", State: observed.Exited, LogPath: filepath.Join(r.logDir, "web/app/0.log")}}})
 
+	// This pod has ended during its container's backoff.
+	ended, exit := podNamed("ended", "u6"), v1.ContainerState{Terminated: &v1.ContainerStateTerminated{ContainerID: "r://c"}}
+	ended.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "app", State: exit, LastTerminationState: exit}}
+	r.node.pods = append(r.node.pods, ended)
+	r.node.set(&observed.Status{UID: "u6", Containers: []observed.ContainerStatus{{ID: "c", Name: "app", State: observed.Exited, LogPath: filepath.Join(r.logDir, "web/app/0.log")}}})
+
 	// The containers of these pods have been removed.
 	for _, name := range []string{"retained", "removed"} {
 		pod := podNamed(name, name)
@@ -68,6 +74,7 @@ func TestLogs(t *testing.T) {
 		{"one stream", "default/web/app?stream=Stderr", 200, "two"},
 		{"previous", "default/web/app?previous=true", 200, "old"},
 		{"previous of one that waits for its next start", "default/loop/app?previous=true", 200, "old"},
+		{"previous of one that was waiting when its pod ended", "default/ended/app?previous=true", 200, "old"},
 		{"no previous", "default/missing/app?previous=true", 400, `previous terminated container "app" in pod "missing" not found`},
 		{"waiting", "default/web/side", 400, `container "side" in pod "web" is waiting to start: Back-off pulling image`},
 		{"never created", "default/web/init", 400, `container "init" in pod "web" is waiting to start: it was not created yet`},
