@@ -43,7 +43,7 @@
 //
 // # This package
 //
-// [New] lists the groups of components in dependency order, and each group has a file with its
-// constructor. [Kubelet.Run] lists the components in start order. cycles.go contains the few values
-// through which a component calls one that is constructed after it.
+// kubelet.go lists the groups of components in dependency order, and then the components in start
+// order. Each group has a file with its constructor. cycles.go contains the few values through which a
+// component calls one that is constructed after it.
 package kubelet

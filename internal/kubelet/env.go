@@ -29,7 +29,7 @@ type env struct {
 	objectView *objectView
 }
 
-func newEnv(cfg Config) (_ *env, err error) {
+func newEnv(cfg Config, runtime *runtimeGroup) (_ *env, err error) {
 	noAPI := cfg.Client == nil
 	if noAPI {
 		cfg.Client, err = newFailingClient()
@@ -38,10 +38,6 @@ func newEnv(cfg Config) (_ *env, err error) {
 		}
 	}
 
-	runtime, err := newRuntimeGroup(&cfg)
-	if err != nil {
-		return nil, err
-	}
 	e := &env{
 		Config:     cfg,
 		noAPI:      noAPI,

@@ -34,23 +34,31 @@ type Kubelet struct {
 
 // New constructs a Kubelet. No component starts before Run is called.
 func New(cfg Config) (_ *Kubelet, err error) {
-	env, err := newEnv(cfg)
+	runtime, err := dialRuntime(&cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, env.runtime.close())
+			err = errors.Join(err, runtime.close())
 		}
 	}()
 
-	// Each group depends only on the groups above it.
-	objects := newObjectGroup(env)
+	env, err := newEnv(cfg, runtime)
+	if err != nil {
+		return nil, err
+	}
 	resources, err := newResourceGroup(env)
 	if err != nil {
 		return nil, err
 	}
+	return assemble(env, resources)
+}
 
+// assemble constructs the other groups on the host's runtime and resources, and connects them.
+func assemble(env *env, resources *resourceGroup) (*Kubelet, error) {
+	// Each group depends only on the groups above it.
+	objects := newObjectGroup(env)
 	volumes := newVolumeGroup(env, objects, resources)
 	pods, err := newPodGroup(env, objects, resources, volumes)
 	if err != nil {
@@ -72,7 +80,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 		Devices:       resources.devices,
 		Pressure:      reclaim.evictions.Blocking,
 		AppArmor:      hoststats.AppArmor,
-		UnsafeSysctls: cfg.UnsafeSysctls,
+		UnsafeSysctls: env.UnsafeSysctls,
 	}))
 	pods.resizeAdmission.Append(shuttingDown, fitsNode) // A resize changes no devices, ports or exclusive CPUs.
 
@@ -83,7 +91,7 @@ func New(cfg Config) (_ *Kubelet, err error) {
 		shuttingDown,
 		podadmit.DeviceHandler(resources.devices),
 		fitsNode,
-		hostPortHandler(cfg.AdmitPorts),
+		hostPortHandler(env.AdmitPorts),
 		podadmit.CPUHandler(resources.cpus.Admit),
 	)
 
@@ -96,66 +104,68 @@ func New(cfg Config) (_ *Kubelet, err error) {
 // Run runs the node's pods until ctx is done or a component fails. It returns after every
 // component has stopped. The pods continue to run.
 func (k *Kubelet) Run(ctx context.Context) error {
-	// Components start without waiting for each other, and stop one by one from the bottom up. Each
-	// is therefore listed before the components that give it work.
 	var components rungroup.Group
+	k.listComponents(components.Add)
+	return components.Run(ctx)
+}
 
+// listComponents calls add for each component. Components start without waiting for each other, and stop
+// one by one from the bottom up. Each is therefore listed before the components that give it work.
+func (k *Kubelet) listComponents(add func(name string, run func(context.Context) error)) {
 	// These stop last, to record what the others do while stopping. The checkpointer saves once
 	// more before it returns.
-	components.Add("events", k.env.runEvents)
+	add("events", k.env.runEvents)
 	if k.env.checkpointer != nil {
-		components.Add("checkpoint", k.env.checkpointer.Run)
+		add("checkpoint", k.env.checkpointer.Run)
 	}
 
 	// These do not depend on the sync loop, and serve the pod workers until those have stopped. The
 	// pod status manager then flushes the workers' last statuses.
-	components.Add("node allocatable", k.resources.allocatable.Run)
-	components.Add("objects", k.objects.store.Run)
-	components.Add("pod certificates", k.objects.certificates.Run)
-	components.Add("node status", k.node.reporter.Run)
-	components.Add("pod status", k.pods.statuses.Run)
+	add("node allocatable", k.resources.allocatable.Run)
+	add("objects", k.objects.store.Run)
+	add("pod certificates", k.objects.certificates.Run)
+	add("node status", k.node.reporter.Run)
+	add("pod status", k.pods.statuses.Run)
 	if !k.env.noAPI {
-		components.Add("mirror pods", k.pods.mirrors.Run)
+		add("mirror pods", k.pods.mirrors.Run)
 	}
 
-	components.Add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
-	components.Add("CSI node", k.volumes.csiNode.Run)
-	components.Add("volumes", k.volumes.manager.Run)
-	components.Add("plugins", k.runPlugins)
-	components.Add("CPUs", k.resources.cpus.Run)
-	components.Add("devices", k.resources.devices.Run)
+	add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
+	add("CSI node", k.volumes.csiNode.Run)
+	add("volumes", k.volumes.manager.Run)
+	add("plugins", k.runPlugins)
+	add("CPUs", k.resources.cpus.Run)
+	add("devices", k.resources.devices.Run)
 
 	// A worker waits for a fresh status before each sync. The pod lifecycle event generator (PLEG)
 	// provides that status, so it must outlive the workers.
-	components.Add("PLEG", k.env.runtime.pleg.Run)
-	components.Add("pod workers", k.runWorkers)
+	add("PLEG", k.env.runtime.pleg.Run)
+	add("pod workers", k.runWorkers)
 
 	// These observe the pods or send requests to the workers, and stop before the workers do.
 	if k.analyzer.layers != nil {
-		components.Add("layers", k.analyzer.layers.Run)
+		add("layers", k.analyzer.layers.Run)
 	}
-	components.Add("pod files", k.analyzer.podFiles.Run)
-	components.Add("evictions", k.reclaim.evictions.Run)
-	components.Add("volume stats", k.analyzer.volumeStats.Run)
-	components.Add("stats", k.analyzer.stats.Run)
-	components.Add("system OOM", k.analyzer.systemOOM.Run)
-	components.Add("probes", k.pods.prober.Run)
-	components.Add("probe results", k.pods.forwardProbeResults)
-	components.Add("sync loop", k.pods.loop.Run)
-	components.Add("node shutdown", k.node.shutdown.Run)
-	components.Add("image GC", k.reclaim.images.Run)
-	components.Add("log rotation", k.reclaim.logs.Run)
+	add("pod files", k.analyzer.podFiles.Run)
+	add("evictions", k.reclaim.evictions.Run)
+	add("volume stats", k.analyzer.volumeStats.Run)
+	add("stats", k.analyzer.stats.Run)
+	add("system OOM", k.analyzer.systemOOM.Run)
+	add("probes", k.pods.prober.Run)
+	add("probe results", k.pods.forwardProbeResults)
+	add("sync loop", k.pods.loop.Run)
+	add("node shutdown", k.node.shutdown.Run)
+	add("image GC", k.reclaim.images.Run)
+	add("log rotation", k.reclaim.logs.Run)
 
 	// The inputs stop first, so that no new work arrives. A source blocks until the sync loop
 	// accepts its pods, so the loop must outlive the sources.
-	components.Add("image gate", k.sources.imageGate.Run)
-	components.Add("file source", k.sources.file.Run)
-	components.Add("URL source", k.sources.url.Run)
-	components.Add("API source", k.sources.api.Run)
-	components.Add("server", k.servers.http.Run)
-	components.Add("pod resources", k.servers.podResources.Run)
-
-	return components.Run(ctx)
+	add("image gate", k.sources.imageGate.Run)
+	add("file source", k.sources.file.Run)
+	add("URL source", k.sources.url.Run)
+	add("API source", k.sources.api.Run)
+	add("server", k.servers.http.Run)
+	add("pod resources", k.servers.podResources.Run)
 }
 
 // Close closes the connections to the runtime.

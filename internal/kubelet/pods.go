@@ -100,7 +100,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Objects:          objects.store,
 		Services:         e.services(objects),
 		Volumes:          lockAwareVolumes{volumes.manager, podFreezer},
-		Cgroups:          resources.cgroups,
+		Cgroups:          resources.podCgroups,
 		Devices:          devices,
 		PrepareClaims:    resources.claims.Prepare,
 		WaitDrained:      e.WaitDrained,
@@ -127,7 +127,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Syncer:     wrapped,
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
-		Refresh:    e.runtime.pleg.Trigger,
+		Refresh:    e.runtime.refresh,
 		Busy: func(uid types.UID) {
 			status, _ := e.runtime.cache.Get(uid) // a failed inspection still returns the last known status
 			statuses.Refresh(uid, status)

@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/cpumanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
@@ -18,6 +19,7 @@ import (
 // resourceGroup hands out the node's CPU, memory, process IDs and devices to pods.
 type resourceGroup struct {
 	cgroups     *podcgroup.Manager
+	podCgroups  podsync.Cgroups // the methods of cgroups that create and remove a pod's cgroup
 	allocatable *allocatable.Enforcer
 	cpus        *cpumanager.Manager
 	devices     *devices.Manager
@@ -103,7 +105,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		return nil, err
 	}
 	return &resourceGroup{
-		cgroups: cgroups, allocatable: enforcer, cpus: cpus, devices: deviceManager, claims: claims,
+		cgroups: cgroups, podCgroups: cgroups, allocatable: enforcer, cpus: cpus, devices: deviceManager, claims: claims,
 		cpusChanged: cpusChanged, devicesChanged: devicesChanged,
 	}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/types"
@@ -34,7 +35,8 @@ type runtimeGroup struct {
 	oomVictims *systemoom.Victims
 }
 
-func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
+// dialRuntime returns the group for the endpoints in cfg. The connections open at their first call.
+func dialRuntime(cfg *Config) (*runtimeGroup, error) {
 	withMetrics := cri.NewOperations(cfg.Metrics).Option()
 	withInterceptors := grpc.WithChainUnaryInterceptor(cfg.RuntimeInterceptors...)
 	conn, err := cri.Dial(cfg.RuntimeEndpoint, withMetrics, withInterceptors)
@@ -49,6 +51,10 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 			return nil, errors.Join(err, conn.Close())
 		}
 	}
+	return newRuntimeGroup(cfg, conn, imageConn), nil
+}
+
+func newRuntimeGroup(cfg *Config, conn, imageConn *grpc.ClientConn) *runtimeGroup {
 	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
 	cache := observed.NewCache()
 	inspected := notify.NewSignal()
@@ -61,7 +67,7 @@ func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
 		Registerer: cfg.Metrics,
 		Log:        cfg.logger("pleg"),
 	})
-	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator, inspected: inspected, oomVictims: oomVictims}, nil
+	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator, inspected: inspected, oomVictims: oomVictims}
 }
 
 func (g *runtimeGroup) close() error {
@@ -70,6 +76,15 @@ func (g *runtimeGroup) close() error {
 		err = errors.Join(err, g.imageConn.Close())
 	}
 	return err
+}
+
+// refresh requests an inspection of a pod that counts as newer than this call. On a coarse clock, an inspection
+// within the same tick would not count, and the pod's worker would wait for the next relist.
+func (g *runtimeGroup) refresh(uid types.UID) {
+	if called := time.Now(); !time.Now().After(called) {
+		<-time.After(time.Microsecond) // fires at the next tick
+	}
+	g.pleg.Trigger(uid)
 }
 
 // listedRecently reports whether the runtime was relisted recently, so that the cache can be trusted.

@@ -111,8 +111,8 @@ type statuses interface {
 	SetProgress(uid types.UID, progress *allocation.Progress)
 }
 
-// cgroups creates and removes pod cgroups.
-type cgroups interface {
+// Cgroups creates and removes pod cgroups.
+type Cgroups interface {
 	// Ensure creates or updates the pod's cgroup with the pod's limits, and returns its name for
 	// the runtime. It keeps the cgroup's memory limit while CheckMemoryLimit fails.
 	Ensure(ctx context.Context, pod *v1.Pod) (parent string, err error)
@@ -236,7 +236,7 @@ type Config struct {
 	Runtime  runtime
 	Volumes  volumes
 	Statuses statuses
-	Cgroups  cgroups
+	Cgroups  Cgroups
 	Objects  objects
 	Dirs     dirs
 	Users    users

@@ -1,55 +1,15 @@
-package podloop
+package kubelet
 
 import (
-	"errors"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	authenticationv1 "k8s.io/api/authentication/v1"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
-var errAway = errors.New("connection refused")
-
-// nothingHeld is the object store for pods without volumes or environment references.
-type nothingHeld struct{}
-
-func (nothingHeld) Seen() map[podvolumes.Ref]runtime.Object { return nil }
-
-func (nothingHeld) Tokens() map[checkpointfile.Key]*authenticationv1.TokenRequest { return nil }
-
-func (nothingHeld) SeenServices(string) ([]*v1.Service, int64, bool) { return nil, 0, false }
-
-// checkpointer returns the checkpointer for a kubelet.
-func (w *world) checkpointer(a *kubelet, cache *observed.Cache, generator *pleg.Generator) *checkpoint.Checkpointer {
-	return checkpoint.New(checkpoint.Config{
-		Store: checkpoint.NewStore(checkpoint.StoreConfig{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
-		Pods: func() ([]*v1.Pod, bool) { return a.loop.Admitted() },
-		IsRunning: func(uid types.UID) bool {
-			status, err := cache.Get(uid)
-			return err == nil && status.Running()
-		},
-		RuntimeListed: func() bool { return generator.Healthy() == nil },
-		Node:          func() *v1.Node { return nil },
-		LastContact: func() time.Time {
-			if w.apiDown.Load() {
-				return time.Time{}
-			}
-			return time.Now()
-		},
-		Log: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
-	})
-}
+// restoreAfter is how long a kubelet waits for the API server before it starts the pods of its checkpoint.
+const restoreAfter = 5 * time.Second
 
 // reboot stops all containers as a power cut does: the runtime finds them dead when it restarts.
 func (w *world) reboot(names ...string) {
@@ -90,13 +50,14 @@ func TestDiesAnywhereWithoutTheAPI(t *testing.T) {
 				}
 				w.start()
 				w.files()
-				time.Sleep(time.Duration(ms) * time.Millisecond)
+				time.Sleep(restoreAfter + time.Duration(ms)*time.Millisecond)
 				w.stop()
 				if again {
 					w.reboot("db", "gone", "ends")
 				}
 				w.start()
 				w.files()
+				time.Sleep(restoreAfter)
 				settle()
 				for _, name := range []string{"db", "gone", "ends"} {
 					if n := w.running(name); n != 1 {

@@ -1,4 +1,4 @@
-package podloop
+package kubelet
 
 import (
 	"strings"
@@ -20,14 +20,14 @@ func after(names string) func(*v1.Pod) {
 	}
 }
 
-func container(name, image string) func(*v1.Pod) {
+func withContainer(name, image string) func(*v1.Pod) {
 	return func(p *v1.Pod) { p.Spec.Containers[0].Name, p.Spec.Containers[0].Image = name, image }
 }
 
 // problems returns the loop's problems as one string.
 func (w *world) problems() string {
 	var all []string
-	for _, f := range w.kubelet.loop.Problems() {
+	for _, f := range w.kubelet.pods.loop.Problems() {
 		all = append(all, f.Object.String()+" "+f.Message)
 	}
 	return strings.Join(all, "\n")
@@ -36,7 +36,7 @@ func (w *world) problems() string {
 func TestStartOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		db, web := pod("a", "db-n1", static, container("c", "late")), pod("b", "web-n1", after("db"))
+		db, web := pod("a", "db-n1", static, withContainer("c", "late")), pod("b", "web-n1", after("db"))
 		w.files(web, db)
 		settle()
 		if n := w.running("web-n1"); n != 0 {
@@ -110,7 +110,7 @@ func TestStopOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.runtime.SetProgram("slow", crifake.Program{IgnoresTerm: true}) // it uses its whole grace period
-		w.files(pod("a", "db-n1", static), pod("b", "web-n1", after("db"), container("slow", "demo")))
+		w.files(pod("a", "db-n1", static), pod("b", "web-n1", after("db"), withContainer("slow", "demo")))
 		settle()
 		if n := w.running("web-n1") + w.running("db-n1"); n != 2 {
 			t.Fatalf("%d of 2 containers run", n)
@@ -126,12 +126,12 @@ func TestStopOrder(t *testing.T) {
 		settle()
 		settle()
 		w.nothingLeft("web-n1", "db-n1")
-		if left := len(w.kubelet.workers.Snapshot()); left != 0 {
+		if left := len(w.kubelet.pods.workers.Snapshot()); left != 0 {
 			t.Errorf("%d workers are left", left)
 		}
 
 		// A pod that is removed alone does not wait for its dependent, and can be added again.
-		both := []*v1.Pod{pod("a", "db-n1", static), pod("b", "web-n1", after("db"), container("slow", "demo"))}
+		both := []*v1.Pod{pod("a", "db-n1", static), pod("b", "web-n1", after("db"), withContainer("slow", "demo"))}
 		w.files(both...)
 		settle()
 		w.files(both[1])

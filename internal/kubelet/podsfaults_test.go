@@ -1,4 +1,4 @@
-package podloop
+package kubelet
 
 import (
 	"fmt"
