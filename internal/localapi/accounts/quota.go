@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
+	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/authentication/serviceaccount"
@@ -19,9 +20,9 @@ metadata:
   namespace: %q
 spec:
   hard:
-    # These Services publish ports of the host, also on localhost.
-    services.loadbalancers: 0
-    services.nodeports: 0
+    # These Services publish ports of the host, also on localhost. The numbers are those of the existing Services.
+    services.loadbalancers: %d
+    services.nodeports: %d
     # Set this to 0 if the node itself downloads through your ingress controller.
     count/ingresses.networking.k8s.io: 50
     pods: 50
@@ -48,7 +49,24 @@ func (m *Manager) SuggestQuota(ctx context.Context, namespace string) (string, e
 	if len(quotas.Items) > 0 {
 		return "", nil
 	}
-	return fmt.Sprintf(quotaManifest, namespace), nil
+
+	// With less than the present usage, the node could not create one of the owner's Services again.
+	services, err := m.api.CoreV1().Services(namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return "", fmt.Errorf("list Services: %w", err)
+	}
+	var loadBalancers, nodePorts int
+	for _, service := range services.Items {
+		if service.Spec.Type == corev1.ServiceTypeLoadBalancer {
+			loadBalancers++
+		}
+		for _, port := range service.Spec.Ports {
+			if port.NodePort != 0 {
+				nodePorts++
+			}
+		}
+	}
+	return fmt.Sprintf(quotaManifest, namespace, loadBalancers, nodePorts), nil
 }
 
 // RoleWrites reports whether a cluster role lets its holders write objects. Unlike an access review, it does not
