@@ -52,7 +52,8 @@ const (
 const (
 	externalIPs    = "externalIPs"
 	loadBalancer   = "loadBalancer"
-	loadBalancerIP = "loadBalancerIP"
+	loadBalancerIP = "loadBalancerIP" // the addresses in effect, or none
+	addressPrefix  = "address:"       // and the name of a field that requests addresses
 )
 
 const nodePortSuffix = "/nodePort"
@@ -71,7 +72,7 @@ func Of(service *v1.Service, port *v1.ServicePort) Untrusted {
 	has := func(name string) bool { return record == All || strings.Contains(list, ","+name+",") }
 	return Untrusted{
 		NodePort:     has(nodePortName(port)),
-		LoadBalancer: has(portName(port)) || has(loadBalancer) || has(loadBalancerIP),
+		LoadBalancer: has(portName(port)) || has(loadBalancer) || has(loadBalancerIP) || strings.Contains(list, ","+addressPrefix),
 		ExternalIPs:  has(portName(port)) || has(externalIPs),
 	}
 }
@@ -133,23 +134,27 @@ func inheritedNodePorts(old, next *v1.Service) sets.Set[string] {
 	return names
 }
 
-// choices returns the values of a Service's choices by their names. A port counts even while the Service is not
-// published, because the node may publish it when it restores the type from the owner's file.
+// choices returns the values of a Service's choices by their names. A field that is set counts even while it has
+// no effect, because the node may give it one when it restores the type or another field from the owner's file.
 func choices(service *v1.Service) map[string]string {
 	spec := &service.Spec
 	values := map[string]string{}
 	if len(spec.ExternalIPs) > 0 {
 		values[externalIPs] = strings.Join(spec.ExternalIPs, ",")
 	}
-	isBalanced := spec.Type == v1.ServiceTypeLoadBalancer
-	if isBalanced {
+	if spec.Type == v1.ServiceTypeLoadBalancer {
 		values[loadBalancer] = ptr.Deref(spec.LoadBalancerClass, "")
 		values[loadBalancerIP] = loadbalancer.RequestedAddresses(service)
+	}
+	for field, value := range loadbalancer.AddressFields(service) {
+		if value != "" {
+			values[addressPrefix+field] = value
+		}
 	}
 
 	for _, port := range spec.Ports {
 		values[portName(&port)] = ""
-		if allocatesNodePorts(service) || isBalanced && port.NodePort != 0 {
+		if allocatesNodePorts(service) || port.NodePort != 0 {
 			values[nodePortName(&port)] = strconv.Itoa(int(port.NodePort)) // 0 is a port that the API is about to allocate.
 		}
 	}

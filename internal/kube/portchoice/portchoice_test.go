@@ -1,6 +1,7 @@
 package portchoice
 
 import (
+	"math/rand/v2"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -67,7 +68,7 @@ func TestRecord(t *testing.T) {
 			"type: LoadBalancer, " + internal, "", "80/TCP/nodePort",
 		},
 		{"a user adds an external IP", internal, "", user, internal + ", externalIPs: [192.0.2.1]", "", "externalIPs"},
-		{"a user requests an address", balanced, "", user, balanced + ", loadBalancerIP: 192.0.2.1", "", "loadBalancerIP"},
+		{"a user requests an address", balanced, "", user, balanced + ", loadBalancerIP: 192.0.2.1", "", "address:loadBalancerIP,loadBalancerIP"},
 		{"a user removes the record", balanced, All, user, balanced, "", All},
 		{"a user vouches", twoPorts, second, user, twoPorts, None, second},
 		{"a user undoes the change", twoPorts, second, user, balanced, second, ""},
@@ -120,6 +121,56 @@ func TestOf(t *testing.T) {
 		service := parse(t, "ports: [{port: 80}]", record)
 		if got := Of(service, &service.Spec.Ports[0]); got != want {
 			t.Errorf("%q: got %+v, want %+v", record, got, want)
+		}
+	}
+}
+
+// TestUsersValueStaysUntrusted lets a user set fields of the owner's Service, and the node restore single fields from the
+// owner's file, in random order. No value of the user may ever be trusted.
+func TestUsersValueStaysUntrusted(t *testing.T) {
+	const owner, user = 0, 1 // indexes of values
+	annotate := func(key string) func(*v1.Service, int) {
+		return func(s *v1.Service, who int) { metav1.SetMetaDataAnnotation(&s.ObjectMeta, key, []string{"", " "}[who]) }
+	}
+	setType := func(other v1.ServiceType) func(*v1.Service, int) {
+		return func(s *v1.Service, who int) { s.Spec.Type = []v1.ServiceType{v1.ServiceTypeLoadBalancer, other}[who] }
+	}
+	fields := []struct {
+		set     func(s *v1.Service, who int)
+		affects Untrusted
+	}{
+		{func(s *v1.Service, who int) { s.Spec.Ports[0].Port = []int32{80, 81}[who] }, Untrusted{LoadBalancer: true, ExternalIPs: true}},
+		{func(s *v1.Service, who int) { s.Spec.Ports[0].NodePort = []int32{30080, 5000}[who] }, Untrusted{NodePort: true}},
+		{func(s *v1.Service, who int) { s.Spec.ExternalIPs = [][]string{nil, {"192.0.2.9"}}[who] }, Untrusted{ExternalIPs: true}},
+		{func(s *v1.Service, who int) { s.Spec.LoadBalancerIP = []string{"192.0.2.1", "192.0.2.9"}[who] }, Untrusted{LoadBalancer: true}},
+		{annotate("metallb.io/loadBalancerIPs"), Untrusted{LoadBalancer: true}},
+		{annotate("metallb.universe.tf/loadBalancerIPs"), Untrusted{LoadBalancer: true}},
+		{setType(v1.ServiceTypeClusterIP), Untrusted{}},
+		{setType(v1.ServiceTypeNodePort), Untrusted{}},
+		{setType(v1.ServiceTypeExternalName), Untrusted{}},
+	}
+
+	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
+	for range 2000 {
+		service := parse(t, "type: LoadBalancer, loadBalancerIP: 192.0.2.1, ports: [{name: a, port: 80, nodePort: 30080}]", "")
+		lastWriter := make([]int, len(fields))
+		for range 8 {
+			i, who := random.IntN(len(fields)), random.IntN(2)
+			next := service.DeepCopy()
+			fields[i].set(next, who)
+			lastWriter[i] = who
+			record := Record(service, next, []Writer{owner: Administrator, user: LimitedUser}[who])
+			metav1.SetMetaDataAnnotation(&next.ObjectMeta, Annotation, record)
+
+			got := Of(next, &next.Spec.Ports[0])
+			for i, field := range fields {
+				want := field.affects
+				isMissed := want.NodePort && !got.NodePort || want.LoadBalancer && !got.LoadBalancer || want.ExternalIPs && !got.ExternalIPs
+				if lastWriter[i] == user && isMissed {
+					t.Fatalf("the user's value of field %d is trusted after the change of\n%v\nto\n%v", i, service, next)
+				}
+			}
+			service = next
 		}
 	}
 }
