@@ -64,7 +64,7 @@ func (st *podState) standInProblemsLocked() (problems []health.Problem) {
 			Severity: health.Warning,
 			Object:   st.object(),
 			Field:    path,
-			Message:  "a container has started with an empty directory in place of this missing device",
+			Message:  fmt.Sprintf("the device %s is missing, and a container has started with an empty directory in its place", path),
 			Hint: "attach the device and restart the pod, or remove the volume from the pod; " +
 				`with "waitForDevices: true" in the node's configuration, containers wait for their devices`,
 		})
