@@ -208,6 +208,35 @@ func TestDiskIsMountedLate(t *testing.T) {
 	n.holdfast("down")
 }
 
+// TestDiskIsReplaced mounts another disk in the place of the one that a running pod uses.
+func TestDiskIsReplaced(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	point := t.TempDir()
+	mountDisk := func(note string) {
+		device := testenv.LoopDevice(t, 64<<20)
+		disktest.Mkfs(t, "ext4", device)
+		disktest.Mount(t, device, point, "ext4")
+		testkit.WriteFile(t, point+"/db/note", note)
+	}
+	mountDisk("old")
+	n := newIsolatedHost(t).startNode(t)
+	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
+	n.waitForApp("db")
+
+	disktest.Unmount(t, point)
+	mountDisk("new")
+	n.awaitProblem(health.VolumeDiskMissing, "")
+	n.holdfast("restart")
+	n.awaitProblem(health.VolumeDiskMissing, "")
+
+	n.holdfast("restart", "db")
+	n.awaitEnd(health.VolumeDiskMissing, "")
+	n.waitForApp("db")
+	n.wantOutput(n.kubectl("exec", "deployment/db", "--", "/demo", "cat", "/data/note"), "new")
+	n.holdfast("down")
+}
+
 // TestStartOverWithAnotherClaim removes an application and its data, and adds it again with a new claim.
 func TestStartOverWithAnotherClaim(t *testing.T) {
 	t.Parallel()

@@ -55,7 +55,9 @@ func (inv *Inventory) Writers(path string, except []string) ([]Container, error)
 		return nil, err
 	}
 	written := region{location{dir.Identity.Superblock, root}, except}
-	return findContainers(func(container *mountTable, inPod bool) *mount { return writableMount(written, container, own, inPod) }), nil
+	return findContainers(func(container *mountTable, c Container) *mount {
+		return writableMount(written, container, own, c.Pod != "")
+	}), nil
 }
 
 // A region is a directory without some relative paths inside it.
@@ -84,7 +86,7 @@ func UsersOfHidden(path string) ([]Container, error) {
 	if len(hidden) == 0 {
 		return nil, nil
 	}
-	return findContainers(func(container *mountTable, _ bool) *mount { return container.visibleMountIn(hidden) }), nil
+	return findContainers(func(container *mountTable, _ Container) *mount { return container.visibleMountIn(hidden) }), nil
 }
 
 // hiddenAt returns the directories that a path would name if the innermost mounts above it were removed.
@@ -119,7 +121,7 @@ func (t *mountTable) visibleMountIn(dirs []location) *mount {
 }
 
 // findContainers checks one process of each mount namespace, and returns those for which match returns a mount.
-func findContainers(match func(container *mountTable, inPod bool) *mount) (found []Container) {
+func findContainers(match func(*mountTable, Container) *mount) (found []Container) {
 	ownRoot, err := os.Stat("/")
 	if err != nil {
 		return nil
@@ -145,9 +147,10 @@ func findContainers(match func(container *mountTable, inPod bool) *mount) (found
 		}
 
 		cgroups, _ := os.ReadFile(process + "/cgroup")
-		pod := podOfCgroup(string(cgroups))
-		if m := match(table, pod != ""); m != nil {
-			found = append(found, Container{PID: filepath.Base(process), Pod: pod, Point: m.point, cgroups: string(cgroups)})
+		c := Container{PID: filepath.Base(process), Pod: podOfCgroup(string(cgroups)), cgroups: string(cgroups)}
+		if m := match(table, c); m != nil {
+			c.Point = m.point
+			found = append(found, c)
 		}
 	}
 	return found

@@ -8,72 +8,106 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // A binding is the directory of a volume that a pod has been given. A running container retains that directory,
-// even if a disk is then mounted over it.
+// even if a disk is then mounted over it, or its disk is replaced.
 type binding struct {
-	// resolved is the path of the volume without symlinks.
-	resolved string
-	// checked is the mount point that the volume was below when its containers were last seen to use it, or "".
+	// path is the volume's path as it is configured, and resolved is that without symlinks.
+	path, resolved string
+	isDevice       bool
+	// checked describes the volume's mounts and containers when those were last seen to agree, or is "".
 	checked string
 }
 
 // noteBinding records that a pod uses the claim or host directory with that name. After a restart of the agent,
 // the pod may already be running.
 func (g *Gate) noteBinding(name, path string) {
-	b := binding{resolved: realPath(path)}
+	b := binding{path: path, resolved: realPath(path), isDevice: isDevice(path)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.bindings[name] = b
 }
 
-// noteChecked records that no container uses a hidden directory while b is below point, unless b has been replaced.
-func (g *Gate) noteChecked(name string, b binding, point string) {
+// noteChecked records that all containers use the present directory of b in that state, unless b has been replaced.
+func (g *Gate) noteChecked(name string, b binding, state string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.bindings[name] == b {
-		g.bindings[name] = binding{resolved: b.resolved, checked: point}
+		b.checked = state
+		g.bindings[name] = b
 	}
 }
 
-// coveredVolumes reports the volumes over which a disk has been mounted since their containers started. It reads
-// the containers' mounts only for a new binding, after a mount, and while the problem lasts.
-func (g *Gate) coveredVolumes(isUsed func(name string) bool) []health.Problem {
+// OutdatedMounts reports the volumes whose disk has been mounted or replaced since their containers started. mountsOf
+// returns where running containers have a claim or a host directory. It touches no volume, and reads the containers'
+// mounts only after a start of a container, after a mount, and while the problem lasts.
+func (g *Gate) OutdatedMounts(mountsOf func(name string) []diskprobe.VolumeMount) []health.Problem {
 	g.mu.Lock()
 	bindings := maps.Clone(g.bindings)
 	g.mu.Unlock()
 
 	var problems []health.Problem
 	for _, name := range slices.Sorted(maps.Keys(bindings)) {
-		b := bindings[name]
-		if !isUsed(name) {
+		b, given := bindings[name], mountsOf(name)
+		if len(given) == 0 || b.isDevice {
 			continue
 		}
-		point, err := mountPointOf(b.resolved)
-		if err != nil || point == b.checked {
+		backing, err := diskprobe.BackingOf(b.resolved)
+		state := fmt.Sprint(backing, given)
+		if err != nil || state == b.checked {
 			continue
 		}
-		users, err := diskprobe.UsersOfHidden(b.resolved)
-		if err != nil {
-			continue // The next call tries again.
+		switch message, hint, err := g.describeOutdated(b, backing, given); {
+		case err != nil: // The next call tries again.
+		case message == "":
+			g.noteChecked(name, b, state)
+		default:
+			problems = append(problems, about(name, health.Problem{Code: health.VolumeDiskMissing, Severity: health.Error, Message: message, Hint: hint}))
 		}
-		i := slices.IndexFunc(users, func(c diskprobe.Container) bool { return g.hasPod(c.Pod) })
-		if i < 0 {
-			g.noteChecked(name, b, point)
-			continue
-		}
-		problems = append(problems, about(name, health.Problem{
-			Code:     health.VolumeDiskMissing,
-			Severity: health.Error,
-			Message: fmt.Sprintf("a disk was mounted at %s after pod %s had started: the pod still uses the directory that the disk hides, "+
-				"and backups read the disk", point, cmp.Or(g.podName(users[i].Pod), users[i].Pod)),
-			Hint: "restart the pod's application with holdfast restart APP, and it then uses the data on the disk; what it has written so far stays in the hidden directory, " +
-				"which is visible again whenever the disk is not mounted",
-		}))
 	}
 	return problems
+}
+
+// describeOutdated returns no message if all containers use the directory that the host has at the path of b.
+func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
+	const restart = "restart the pod's application with holdfast restart APP, and it then uses the data on the "
+	point, err := mountPointOf(b.resolved)
+	if err != nil {
+		return "", "", err
+	}
+	users, err := diskprobe.UsersOfHidden(b.resolved)
+	if err != nil {
+		return "", "", err
+	}
+	if pod := g.firstOwnPod(users); pod != "" {
+		message = fmt.Sprintf("a disk was mounted at %s after pod %s had started: the pod still uses the directory that the disk hides, "+
+			"and backups read the disk", point, pod)
+		return message, restart + "disk; what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
+	}
+
+	// While no disk has taken the old one's place, a restart would only take the data away from the pod.
+	if recorded, err := g.readMount(b.path); err == nil && recorded.isBare(b.resolved, point) {
+		return "", "", nil
+	}
+	if pod := g.firstOwnPod(backing.UsersOfReplaced(given)); pod != "" {
+		message = fmt.Sprintf("the disk at %s was replaced or reconnected after pod %s had started: the pod still uses the old disk, "+
+			"and backups read the new one", point, pod)
+		return message, restart + "new disk; the files that it has written meanwhile are missing there, so copy them from the old disk, if that still works", nil
+	}
+	return "", "", nil
+}
+
+// firstOwnPod returns the name of the first of the node's pods among some containers, or "".
+func (g *Gate) firstOwnPod(containers []diskprobe.Container) string {
+	for _, c := range containers {
+		if g.hasPod(c.Pod) {
+			return cmp.Or(g.podName(c.Pod), c.Pod)
+		}
+	}
+	return ""
 }
 
 // about makes p a problem of a claim or a host directory.

@@ -153,7 +153,6 @@ func (g *Gate) setMissing(claim string, found *missingDisk) {
 func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
 	return slices.Concat(
 		g.missingDisks(isUsed),
-		g.coveredVolumes(isUsed),
 		g.lookalikeProblems(isUsed),
 		g.partlyWrittenDevices(isUsed),
 		g.exportProblems(),

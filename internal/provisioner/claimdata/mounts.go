@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -96,15 +97,41 @@ func (m Mount) check(now dirState) *MissingDiskError {
 	if now.filesystem == m.Filesystem && now.point == m.Point {
 		return nil
 	}
-	isBelowBarePoint := within(now.resolved, m.Point) && !within(now.point, m.Point)
 	switch {
-	case isBelowBarePoint:
+	case m.isBare(now.resolved, now.point):
 		return &MissingDiskError{Mount: m}
 	case now.hasData, now.filesystem == m.Filesystem:
 		return nil
 	default:
 		return &MissingDiskError{Mount: m, Replaced: now.point == m.Point}
 	}
+}
+
+// isBare reports whether a path without symlinks, whose mount point is now point, is below the bare mount point of m.
+func (m Mount) isBare(resolved, point string) bool {
+	return m.Point != "" && within(resolved, m.Point) && !within(point, m.Point)
+}
+
+// UnmountedDisk returns the innermost recorded volume that contains path and whose disk is not mounted, and the mount
+// point of that disk. Both are empty if there is none. It changes no record.
+func (g *Gate) UnmountedDisk(path string) (volume, point string) {
+	records, _ := g.readMounts() // Without records, no disk is known to be missing.
+	resolved := realPath(path)
+	now, err := mountPointOf(resolved)
+	if err != nil {
+		return "", ""
+	}
+	for _, m := range records {
+		dir, isDestination := cmp.Or(m.Volume, m.Path), m.Filesystem == ""
+		if isDestination || !within(path, dir) || !m.isBare(resolved, now) {
+			continue
+		}
+		isRemovedSubmount := m.Volume != "" && !exists(m.Point)
+		if !isRemovedSubmount && len(dir) > len(volume) {
+			volume, point = dir, m.Point
+		}
+	}
+	return volume, point
 }
 
 // checkDisk returns a *MissingDiskError if the directory of a volume is not on its disk.
@@ -219,8 +246,7 @@ func (g *Gate) CheckDestination(dir string) error {
 
 	for _, m := range records {
 		isDestination := m.Filesystem == ""
-		isBelowBarePoint := within(now.resolved, m.Point) && !within(now.point, m.Point)
-		if isDestination && isBelowBarePoint {
+		if isDestination && m.isBare(now.resolved, now.point) {
 			return &MissingDiskError{Mount: Mount{Path: dir, Point: m.Point}}
 		}
 	}

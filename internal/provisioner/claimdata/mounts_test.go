@@ -115,7 +115,13 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			gate, dir := New(n.cfg), n.path("disk/photos")
 			disktest.Tmpfs(t, n.path("disk"))
 			testkit.Must(t, gate.CheckHostDisk(dir))
+			if volume, _ := gate.UnmountedDisk(dir); volume != "" {
+				t.Errorf("the disk of %s counts as unmounted", volume)
+			}
 			disktest.Unmount(t, n.path("disk"))
+			if volume, point := gate.UnmountedDisk(dir + "/2026"); volume != dir || point != n.path("disk") {
+				t.Errorf("unmounted: got the volume %q at %q", volume, point)
+			}
 
 			if err := gate.CheckHostDisk(dir); isMissingDisk(err) != waits {
 				t.Errorf("got %v, want to wait: %t", err, waits)
@@ -152,7 +158,10 @@ func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
 	if users, err := diskprobe.UsersOfHidden(dir); err != nil || len(users) != 1 {
 		t.Errorf("the hidden directory has the users %v, %v; want one", users, err)
 	}
-	if got := gate.Problems(allUsed); len(got) > 0 {
+	ownMount := func(string) []diskprobe.VolumeMount {
+		return []diskprobe.VolumeMount{{ContainerID: "abc", Point: "/data"}}
+	}
+	if got := gate.OutdatedMounts(ownMount); len(got) > 0 {
 		t.Errorf("got the problems %v", got)
 	}
 }
