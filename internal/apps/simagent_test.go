@@ -86,6 +86,12 @@ func (w *world) startAgent() {
 			w.noteTriggers(slices.Concat(held, problems))
 		},
 	})
+	if w.host != nil {
+		g.cfg.Checks.Data.UnmountedDisk = func(path string) (volume, point string) {
+			defer w.lock()()
+			return w.host.unmountedDisk(path)
+		}
+	}
 	g.store = simStore{g}
 
 	ctx, cancel := context.WithCancel(w.t.Context())

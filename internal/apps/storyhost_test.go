@@ -96,12 +96,20 @@ func (h *storyHost) mount(dir string) {
 
 // checkMounted is [Config.CheckHostPath].
 func (h *storyHost) checkMounted(path string) error {
-	for dir := range h.unmounted {
-		if strings.HasPrefix(path+"/", dir+"/") {
-			return fmt.Errorf("%s is not mounted", dir)
-		}
+	if _, point := h.unmountedDisk(path); point != "" {
+		return fmt.Errorf("%s is not mounted", point)
 	}
 	return nil
+}
+
+// unmountedDisk is [datacheck.Checker.UnmountedDisk].
+func (h *storyHost) unmountedDisk(path string) (volume, point string) {
+	for dir := range h.unmounted {
+		if strings.HasPrefix(path+"/", dir+"/") {
+			return path, dir
+		}
+	}
+	return "", ""
 }
 
 // provision creates a claim, unless it exists, with a new, empty volume.

@@ -51,6 +51,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		DryRunPod: api.DryRunPod,
 		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
+	checks.Data.UnmountedDisk = s.env.cfg.Gate(s.env.in).UnmountedDisk
 	return apps.New(apps.Config{
 		Cluster:       cluster,
 		Checks:        checks,

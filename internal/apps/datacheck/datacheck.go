@@ -61,6 +61,8 @@ type Checker struct {
 	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 	// RootDir is the node's root directory.
 	RootDir string
+	// UnmountedDisk, if not nil, returns the volume that contains a path and its mount point, if its disk is not mounted.
+	UnmountedDisk func(path string) (volume, point string)
 
 	dirReads fscall.Tracker
 }

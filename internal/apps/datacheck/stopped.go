@@ -77,20 +77,37 @@ func (c *Checker) Gone(ctx context.Context, table datastate.Table) ([]datastate.
 		if !volumes.isBound(l) {
 			gone = append(gone, datastate.Gone{Data: l, Erased: true})
 		} else if found := volumes.inspect(ctx, l); found.isEmpty() {
-			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir})
+			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir, Disk: volumes.unmountedDisk(l)})
 		}
 	}
 	return gone, nil
 }
 
+// unmountedDisk returns the disk of a location, if that is not mounted.
+func (s *volumeView) unmountedDisk(l poddata.Location) (disk datastate.UnmountedDisk) {
+	if dir, ok := s.dirs.Resolve(l).HostPath(); ok && s.checker.UnmountedDisk != nil {
+		disk.Volume, disk.Point = s.checker.UnmountedDisk(dir)
+	}
+	return disk
+}
+
 // MarkGuarded sets [datastate.Gone.Guarded] for the data without which the kubelet would not start the existing pods of
-// some workloads: the directory of a claim, and a path that checkHostPath rejects.
+// some workloads: the directory of a claim, and a path that checkHostPath rejects. The workloads of a chart may not be
+// known yet, so the volume of an unmounted disk stands in for theirs.
 func MarkGuarded(ctx context.Context, gone []datastate.Gone, workloads []manifest.Document, checkHostPath func(context.Context, string) error) {
 	mounts := rollout.MountsOf(workloads...)
 	for i, g := range gone {
-		gone[i].Guarded = slices.ContainsFunc(mounts, func(m poddata.Mount) bool {
-			return m.Location == g.Data && (m.Volume.HostPath == nil || checkHostPath(ctx, m.Volume.HostPath.Path) != nil)
-		})
+		var volumes []string
+		for _, m := range mounts {
+			if m.Location == g.Data && m.Volume.HostPath != nil {
+				volumes = append(volumes, m.Volume.HostPath.Path)
+			}
+		}
+		_, _, isClaim := g.Data.Claim()
+		if len(volumes) == 0 && g.IsUnmounted() {
+			volumes = []string{g.Disk.Volume}
+		}
+		gone[i].Guarded = isClaim || slices.ContainsFunc(volumes, func(path string) bool { return checkHostPath(ctx, path) != nil })
 	}
 }
 
@@ -108,6 +125,12 @@ func (h History) MovedWhileDown(e rollout.Edit) []manifest.Key {
 
 // DescribeMissing returns the message and the remedy for the result of [datastate.Table.Missing].
 func (h History) DescribeMissing(missing []datastate.Gone) (message string, remedy shellword.Remedy) {
+	// An unmounted disk comes first, because no remedy may invite the owner to give its data up.
+	if i := slices.IndexFunc(missing, datastate.Gone.IsUnmounted); i >= 0 {
+		return missing[i].String(), shellword.Remedyf("mount the disk; if it is gone for good, accept the directory as it is with %q",
+			shellword.Command("holdfast disks takeover", missing[i].Disk.Volume))
+	}
+
 	var facts []string
 	for _, g := range missing {
 		facts = append(facts, g.String())

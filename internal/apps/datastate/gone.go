@@ -17,9 +17,20 @@ type Gone struct {
 	// Guarded is set if the kubelet would start no pod without the data anyway, and report the true cause, as it does for
 	// a disk that is not mounted.
 	Guarded bool
+	// Disk is set if the data is on a disk that is not mounted.
+	Disk UnmountedDisk
 }
 
+// An UnmountedDisk is the disk that the node has last seen the directory Volume on, mounted at Point.
+type UnmountedDisk struct{ Volume, Point string }
+
+// IsUnmounted reports whether the data is only out of reach.
+func (g Gone) IsUnmounted() bool { return g.Disk != UnmountedDisk{} }
+
 func (g Gone) String() string {
+	if g.IsUnmounted() {
+		return fmt.Sprintf("the disk of %s is not mounted at %s", g.Data, g.Disk.Point)
+	}
 	if g.Erased {
 		return fmt.Sprint(g.Data, " has been emptied or deleted")
 	}
@@ -68,7 +79,7 @@ func (t Table) Start(s Start, now time.Time) Table {
 	for _, g := range s.Gone {
 		_, isOnHost := g.Data.HostPath()
 		user, isUsed := UserOf(s.Workloads, g.Data)
-		if isUsed && isOnHost && g.Erased && !g.Guarded && t[g.Data].IsWatched() {
+		if isUsed && isOnHost && g.Erased && !g.Guarded && !g.IsUnmounted() && t[g.Data].IsWatched() {
 			t = t.after(warn{Warning{Workload: user, Since: now}}, []poddata.Location{g.Data})
 		}
 	}

@@ -30,7 +30,7 @@ func TestStartSaysWhatRuns(t *testing.T) {
 	}{
 		"started":                   {after: app{State: appstatus.OnTrial, Pending: true}, want: "shop is started;"},
 		"a pod does not fit":        {after: app{State: appstatus.Good}, unplaced: true, want: "shop is not ready, because a pod cannot run;"},
-		"data is gone":              {after: app{State: appstatus.Held, AwaitsData: true, Message: "/srv is absent"}, wantFailure: "shop is not started, because its data is gone: /srv is absent"},
+		"data is gone":              {after: app{State: appstatus.Held, AwaitsData: true, Message: "/srv is absent"}, wantFailure: "shop is not started, because it would not have its data: /srv is absent"},
 		"a workload's data is gone": {after: app{State: appstatus.Held, AwaitsData: true}, onlyWeb: true, wantFailure: "shop is not started"},
 		"a held edit":               {after: app{State: appstatus.Held, Revision: 1, Message: "no image"}, want: "shop starts at revision 1, without its edit", wantWarning: "still held: no image"},
 		"a search":                  {after: app{State: appstatus.Good, Starting: true}, undecided: true, want: "shop is not started yet"},

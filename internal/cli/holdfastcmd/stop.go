@@ -330,7 +330,7 @@ func startResult(t objectname.Target, after control.Application, hasUnplacedPod 
 
 	switch {
 	case after.AwaitsData && after.State == appstatus.Held:
-		return "", "", fmt.Errorf("%s is not started, because its data is gone: %s; it starts once that is corrected, and %s shows how", app, cli.Visible(after.Message), command("status"))
+		return "", "", fmt.Errorf("%s is not started, because it would not have its data: %s; it starts once that is corrected, and %s shows how", app, cli.Visible(after.Message), command("status"))
 	case after.Starting, after.AwaitsData:
 		result = fmt.Sprintf("%s is not started yet: %s; %s waits for it.", app, cmp.Or(cli.Visible(after.Message), "the node is checking its files and data"), command("wait"))
 	case after.State == appstatus.Held:
