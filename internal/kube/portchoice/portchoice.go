@@ -93,14 +93,15 @@ func Record(old, next *v1.Service, writer Writer) string {
 
 	next = withKeptNodePorts(next, old)
 	before, after := choices(old), choices(next)
-	wasUntrusted := sets.New(strings.Split(stored, ",")...)
-	inherited := inheritedNodePorts(old, next)
+	listed := sets.New(strings.Split(stored, ",")...)
+	wasUntrusted := func(name string) bool { return stored == All || listed.Has(name) }
+	inherited := inheritedChoices(old, next, wasUntrusted)
 	var untrusted []string
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		previous, existed := before[name]
 		isUntrusted := writer == LimitedUser || inherited.Has(name)
 		if existed && previous == after[name] {
-			isUntrusted = stored == All || wasUntrusted.Has(name)
+			isUntrusted = wasUntrusted(name)
 		}
 		if isUntrusted {
 			untrusted = append(untrusted, name)
@@ -116,18 +117,26 @@ func Record(old, next *v1.Service, writer Writer) string {
 	return strings.Join(untrusted, ",")
 }
 
-// inheritedNodePorts returns the names of the choices whose node port is an untrusted one of old. A node port stays
-// when its port is renumbered, so the node's repair of that number must not count as the choice of the node port.
-func inheritedNodePorts(old, next *v1.Service) sets.Set[string] {
-	numbers := sets.New[int32]()
+// inheritedChoices returns the names of the choices of next that have the number of an untrusted port or node port of
+// old. The node's repair can give such a number another name: it may restore the port next to a user's node port, or
+// remove a protocol that the user has attributed to the node in managedFields.
+func inheritedChoices(old, next *v1.Service, wasUntrusted func(name string) bool) sets.Set[string] {
+	ports, nodePorts := sets.New[int32](), sets.New[int32]()
 	for _, port := range old.Spec.Ports {
-		if port.NodePort != 0 && Of(old, &port).NodePort {
-			numbers.Insert(port.NodePort)
+		if wasUntrusted(portName(&port)) {
+			ports.Insert(port.Port)
+		}
+		if port.NodePort != 0 && wasUntrusted(nodePortName(&port)) {
+			nodePorts.Insert(port.NodePort)
 		}
 	}
+
 	names := sets.New[string]()
 	for _, port := range next.Spec.Ports {
-		if numbers.Has(port.NodePort) {
+		if ports.Has(port.Port) {
+			names.Insert(portName(&port))
+		}
+		if nodePorts.Has(port.NodePort) {
 			names.Insert(nodePortName(&port))
 		}
 	}

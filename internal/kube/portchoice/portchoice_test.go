@@ -143,6 +143,9 @@ func TestUsersValueStaysUntrusted(t *testing.T) {
 		{func(s *v1.Service, who int) { s.Spec.Ports[0].NodePort = []int32{30080, 5000}[who] }, Untrusted{NodePort: true}},
 		{func(s *v1.Service, who int) { s.Spec.ExternalIPs = [][]string{nil, {"192.0.2.9"}}[who] }, Untrusted{ExternalIPs: true}},
 		{func(s *v1.Service, who int) { s.Spec.LoadBalancerIP = []string{"192.0.2.1", "192.0.2.9"}[who] }, Untrusted{LoadBalancer: true}},
+		{func(s *v1.Service, who int) {
+			s.Spec.Ports[0].Protocol = []v1.Protocol{v1.ProtocolTCP, v1.ProtocolUDP}[who]
+		}, Untrusted{}},
 		{annotate("metallb.io/loadBalancerIPs"), Untrusted{LoadBalancer: true}},
 		{annotate("metallb.universe.tf/loadBalancerIPs"), Untrusted{LoadBalancer: true}},
 		{setType(v1.ServiceTypeClusterIP), Untrusted{}},
