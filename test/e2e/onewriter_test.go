@@ -208,29 +208,43 @@ func TestDiskIsMountedLate(t *testing.T) {
 	n.holdfast("down")
 }
 
-// TestDiskIsReplaced mounts another disk in the place of the one that a running pod uses.
+// TestDiskIsReplaced mounts another disk in the place of the one that a running pod uses. A disk that is only
+// unmounted is not reported, because the remedy would take it away from its pod.
 func TestDiskIsReplaced(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
-	point := t.TempDir()
-	mountDisk := func(note string) {
+	point, library := t.TempDir(), t.TempDir()
+	mountDisk := func(point, note string) {
 		device := testenv.LoopDevice(t, 64<<20)
 		disktest.Mkfs(t, "ext4", device)
 		disktest.Mount(t, device, point, "ext4")
 		testkit.WriteFile(t, point+"/db/note", note)
 	}
-	mountDisk("old")
+	mountDisk(point, "old")
+	testkit.Must(t, os.Mkdir(library+"/usb", 0o755))
+	mountDisk(library+"/usb", "films")
 	n := newIsolatedHost(t).startNode(t)
 	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
+	const mountsNestedDisk = "volumeMounts: [{name: data, mountPath: /data, subPath: usb}]"
+	n.write("player.yaml", demoWorkload("Deployment", "player", "", demoImage, "serve", mountsNestedDisk, hostData(library)))
 	n.waitForApp("db")
+	n.waitForApp("player")
 
+	disktest.Unmount(t, library+"/usb")
 	disktest.Unmount(t, point)
-	mountDisk("new")
+	mountDisk(point, "new")
 	n.awaitProblem(health.VolumeDiskMissing, "")
+	for _, p := range n.problems() {
+		if strings.Contains(p.Message, "player") && strings.Contains(p.Message, "replaced") {
+			t.Errorf("a disk that is only unmounted is reported as replaced: %s", p)
+		}
+	}
+	n.remove("player.yaml")
 	n.holdfast("restart")
 	n.awaitProblem(health.VolumeDiskMissing, "")
 
-	n.holdfast("restart", "db")
+	n.holdfast("stop", "db")
+	n.holdfast("start", "db")
 	n.awaitEnd(health.VolumeDiskMissing, "")
 	n.waitForApp("db")
 	n.wantOutput(n.kubectl("exec", "deployment/db", "--", "/demo", "cat", "/data/note"), "new")

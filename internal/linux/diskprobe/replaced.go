@@ -2,6 +2,7 @@ package diskprobe
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -57,6 +58,11 @@ func (b Backing) String() string {
 		fmt.Fprintf(&text, "%d %q %q\n", m.superblock, m.root, m.point)
 	}
 	return text.String()
+}
+
+// HasMountAt reports whether one of the mounts has that mount point.
+func (b Backing) HasMountAt(point string) bool {
+	return slices.ContainsFunc(b.mounts, func(m *mount) bool { return m.point == point })
 }
 
 // UsersOfReplaced returns the containers that have another filesystem at one of their mounts of the directory. A

@@ -73,7 +73,6 @@ func (g *Gate) OutdatedMounts(mountsOf func(name string) []diskprobe.VolumeMount
 
 // describeOutdated returns no message if all containers use the directory that the host has at the path of b.
 func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
-	const restart = "restart the pod's application with holdfast restart APP, and it then uses the data on the "
 	point, err := mountPointOf(b.resolved)
 	if err != nil {
 		return "", "", err
@@ -85,17 +84,22 @@ func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []di
 	if pod := g.firstOwnPod(users); pod != "" {
 		message = fmt.Sprintf("a disk was mounted at %s after pod %s had started: the pod still uses the directory that the disk hides, "+
 			"and backups read the disk", point, pod)
-		return message, restart + "disk; what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
+		return message, "restart the pod's application with holdfast restart APP, and it then uses the data on the disk; " +
+			"what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
 	}
 
 	// While no disk has taken the old one's place, a restart would only take the data away from the pod.
 	if recorded, err := g.readMount(b.path); err == nil && recorded.isBare(b.resolved, point) {
 		return "", "", nil
 	}
+	if slices.ContainsFunc(g.submountRecords(b.path), func(m Mount) bool { return !backing.HasMountAt(m.Point) }) {
+		return "", "", nil
+	}
 	if pod := g.firstOwnPod(backing.UsersOfReplaced(given)); pod != "" {
-		message = fmt.Sprintf("the disk at %s was replaced or reconnected after pod %s had started: the pod still uses the old disk, "+
-			"and backups read the new one", point, pod)
-		return message, restart + "new disk; the files that it has written meanwhile are missing there, so copy them from the old disk, if that still works", nil
+		message = fmt.Sprintf("a disk of %s was replaced or reconnected after pod %s had started: the pod still uses the old disk, "+
+			"and backups read the new one", b.path, pod)
+		return message, "stop the pod's application with holdfast stop APP; if the new disk lacks its latest files, copy them from the old disk " +
+			"or restore a backup; then run holdfast start APP", nil
 	}
 	return "", "", nil
 }
