@@ -200,3 +200,16 @@ func TestUpgradeAdoptsOneWriter(t *testing.T) {
 		})
 	}
 }
+
+// TestRolloutAfterInterruptedScaling starts from what upstream's controller leaves if a Deployment is scaled down while
+// a rollout's new ReplicaSet already has the smaller size. That controller alone would never roll out again.
+func TestRolloutAfterInterruptedScaling(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.write("web.yaml", demoWorkload("Deployment", "web", "", demoImage, "serve", mountsData, hostData(t.TempDir())))
+	n.waitForApp("web")
+
+	n.kubectl("annotate", "--overwrite", "replicaset", "--all", "deployment.kubernetes.io/desired-replicas=2")
+	n.kubectl("rollout", "restart", "deployment/web")
+	n.kubectl("rollout", "status", "deployment/web", "--timeout="+waitTimeout.String())
+}

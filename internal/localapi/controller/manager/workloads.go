@@ -23,6 +23,8 @@ import (
 	resourcemetrics "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 	"k8s.io/metrics/pkg/client/custom_metrics"
 	"k8s.io/metrics/pkg/client/external_metrics"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/rescale"
 )
 
 // workloadWorkers is how many objects of one kind are synced at a time.
@@ -62,7 +64,7 @@ func (m *Manager) deployments(ctx context.Context, client client, f informers.Sh
 	if err != nil {
 		return nil, err
 	}
-	return loops(workers(c.Run, workloadWorkers)), nil
+	return loops(workers(c.Run, workloadWorkers), rescale.New(client.Clientset, f, m.cfg.Log).Run), nil
 }
 
 func (m *Manager) replicaSets(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
