@@ -78,7 +78,7 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 
 	t.Log("an installation over the user's release of the same name")
 	n.holdfast("helm", "--kube-as-user=ci", "install", "shop", sourceOf(configMap("shop", "k: users")))
-	forge(2, "failed", "nobody") // it only occupies the name
+	forge(2, "failed", "other") // it only occupies the name
 	forge(3, "pending-upgrade", "helm")
 	forge(9, "deployed", "helm")
 	n.write("shop.yaml", first)
@@ -93,7 +93,7 @@ func TestChartsIgnoreLimitedUsers(t *testing.T) {
 	deployed(2, "second")
 	n.awaitState("shop", "Good", "")
 	wantRejection(tryForge(3, "pending-upgrade", "helm"))
-	wantRejection(tryForge(3, "failed", "nobody"))
+	wantRejection(tryForge(3, "failed", "other"))
 	n.holdfast("rollback", "shop")
 	deployed(3, "first")
 	n.awaitState("shop", "RolledBack", "")
