@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -152,7 +153,11 @@ func runningMounts(pod *corev1.Pod, name string) (mounts []diskprobe.VolumeMount
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			for _, m := range c.VolumeMounts {
 				if m.Name == v.Name && ids[c.Name] != "" {
-					mounts = append(mounts, diskprobe.VolumeMount{ContainerID: ids[c.Name], Point: filepath.Join("/", m.MountPath)})
+					mounts = append(mounts, diskprobe.VolumeMount{
+						ContainerID: ids[c.Name],
+						Point:       filepath.Join("/", m.MountPath),
+						SubPath:     cmp.Or(m.SubPath, m.SubPathExpr), // Its part before the first variable is enough to find the disk.
+					})
 				}
 			}
 		}

@@ -221,24 +221,52 @@ func TestDiskIsReplaced(t *testing.T) {
 		testkit.WriteFile(t, point+"/db/note", note)
 	}
 	mountDisk(point, "old")
-	testkit.Must(t, os.Mkdir(library+"/usb", 0o755))
-	mountDisk(library+"/usb", "films")
+	for _, nested := range []string{point + "/db/archive", library + "/usb", library + "/card"} {
+		testkit.Must(t, os.Mkdir(nested, 0o755))
+		mountDisk(nested, "nested")
+	}
 	n := newIsolatedHost(t).startNode(t)
 	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
-	const mountsNestedDisk = "volumeMounts: [{name: data, mountPath: /data, subPath: usb}]"
-	n.write("player.yaml", demoWorkload("Deployment", "player", "", demoImage, "serve", mountsNestedDisk, hostData(library)))
-	n.waitForApp("db")
-	n.waitForApp("player")
+	for app, subPath := range map[string]string{"player": "usb", "camera": "card"} {
+		mounts := "volumeMounts: [{name: data, mountPath: /data, subPath: " + subPath + "}]"
+		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
+	}
+	for _, app := range []string{"db", "player", "camera"} {
+		n.waitForApp(app)
+	}
+	// awaitReplaced waits until the reports of replaced disks name these applications' pods, and no other.
+	awaitReplaced := func(want ...string) {
+		t.Helper()
+		n.eventually("the reports of replaced disks", func() error {
+			var got []string
+			for _, p := range n.problems() {
+				if _, pod, ok := strings.Cut(p.Message, "replaced or reconnected after pod default/"); ok {
+					app, _, _ := strings.Cut(pod, "-")
+					got = append(got, app)
+				}
+			}
+			if slices.Sort(got); !slices.Equal(got, want) {
+				return fmt.Errorf("got %v, want %v", got, want)
+			}
+			return nil
+		})
+	}
 
+	// An unmounted disk is not a replaced one, and hides no replacement beside it or around it.
 	disktest.Unmount(t, library+"/usb")
+	disktest.Unmount(t, point+"/db/archive")
 	disktest.Unmount(t, point)
 	mountDisk(point, "new")
-	n.awaitProblem(health.VolumeDiskMissing, "")
-	for _, p := range n.problems() {
-		if strings.Contains(p.Message, "player") && strings.Contains(p.Message, "replaced") {
-			t.Errorf("a disk that is only unmounted is reported as replaced: %s", p)
-		}
-	}
+	awaitReplaced("db")
+	disktest.Unmount(t, library+"/card")
+	mountDisk(library+"/card", "new")
+	awaitReplaced("camera", "db")
+
+	// A takeover puts the bare directory in the disk's place.
+	n.remove("camera.yaml")
+	awaitReplaced("db")
+	n.holdfast("disks", "takeover", library)
+	awaitReplaced("db", "player")
 	n.remove("player.yaml")
 	n.holdfast("restart")
 	n.awaitProblem(health.VolumeDiskMissing, "")

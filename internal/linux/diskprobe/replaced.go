@@ -2,7 +2,6 @@ package diskprobe
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -13,6 +12,8 @@ type VolumeMount struct {
 	// ContainerID is the runtime's ID of the container, which its cgroup is named after.
 	ContainerID string
 	Point       string
+	// SubPath is the part of the directory that the container has been given, or "" for all of it.
+	SubPath string
 }
 
 // A Backing is the mounts that a directory and its subdirectories are on now. It comes from the mount table alone,
@@ -60,9 +61,15 @@ func (b Backing) String() string {
 	return text.String()
 }
 
-// HasMountAt reports whether one of the mounts has that mount point.
-func (b Backing) HasMountAt(point string) bool {
-	return slices.ContainsFunc(b.mounts, func(m *mount) bool { return m.point == point })
+// MountPointOf returns the mount point of the filesystem that has the directory itself or one of its subdirectories.
+func (b Backing) MountPointOf(path string) string {
+	var point string
+	for _, m := range b.mounts {
+		if contains(m.point, path) && len(m.point) > len(point) {
+			point = m.point
+		}
+	}
+	return point
 }
 
 // UsersOfReplaced returns the containers that have another filesystem at one of their mounts of the directory. A

@@ -60,46 +60,49 @@ func (g *Gate) OutdatedMounts(mountsOf func(name string) []diskprobe.VolumeMount
 		if err != nil || state == b.checked {
 			continue
 		}
-		switch message, hint, err := g.describeOutdated(b, backing, given); {
+		present := g.withPresentDisk(b, backing, given)
+		switch message, hint, err := g.describeOutdated(b, backing, present); {
 		case err != nil: // The next call tries again.
-		case message == "":
-			g.noteChecked(name, b, state)
-		default:
+		case message != "":
 			problems = append(problems, about(name, health.Problem{Code: health.VolumeDiskMissing, Severity: health.Error, Message: message, Hint: hint}))
+		case len(present) == len(given): // A takeover makes a disk present without a change of the state.
+			g.noteChecked(name, b, state)
 		}
 	}
 	return problems
 }
 
+// withPresentDisk omits the mounts whose recorded disk the host has unmounted. While no disk has taken the old one's
+// place, a restart would only take the data away from the pod.
+func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) []diskprobe.VolumeMount {
+	records := g.submountRecords(b.path)
+	if own, err := g.readMount(b.path); err == nil {
+		records = append(records, own)
+	}
+	return slices.DeleteFunc(slices.Clone(given), func(v diskprobe.VolumeMount) bool {
+		dir := filepath.Join(b.resolved, v.SubPath)
+		return slices.ContainsFunc(records, func(m Mount) bool { return m.isBare(dir, backing.MountPointOf(dir)) })
+	})
+}
+
 // describeOutdated returns no message if all containers use the directory that the host has at the path of b.
 func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
-	point, err := mountPointOf(b.resolved)
-	if err != nil {
-		return "", "", err
-	}
 	users, err := diskprobe.UsersOfHidden(b.resolved)
 	if err != nil {
 		return "", "", err
 	}
 	if pod := g.firstOwnPod(users); pod != "" {
 		message = fmt.Sprintf("a disk was mounted at %s after pod %s had started: the pod still uses the directory that the disk hides, "+
-			"and backups read the disk", point, pod)
+			"and backups read the disk", backing.MountPointOf(b.resolved), pod)
 		return message, "restart the pod's application with holdfast restart APP, and it then uses the data on the disk; " +
 			"what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
 	}
 
-	// While no disk has taken the old one's place, a restart would only take the data away from the pod.
-	if recorded, err := g.readMount(b.path); err == nil && recorded.isBare(b.resolved, point) {
-		return "", "", nil
-	}
-	if slices.ContainsFunc(g.submountRecords(b.path), func(m Mount) bool { return !backing.HasMountAt(m.Point) }) {
-		return "", "", nil
-	}
 	if pod := g.firstOwnPod(backing.UsersOfReplaced(given)); pod != "" {
 		message = fmt.Sprintf("a disk of %s was replaced or reconnected after pod %s had started: the pod still uses the old disk, "+
-			"and backups read the new one", b.path, pod)
+			"which backups do not read", b.path, pod)
 		return message, "stop the pod's application with holdfast stop APP; if the new disk lacks its latest files, copy them from the old disk " +
-			"or restore a backup; then run holdfast start APP", nil
+			"or from a backup that includes that disk; then run holdfast start APP", nil
 	}
 	return "", "", nil
 }
