@@ -62,8 +62,8 @@ func (w *world) startAgent() {
 			Instance:  &instance.Instance{Root: w.dir},
 			Settings:  nodeconfig.Config{RestartOnChange: &w.restartOnChange},
 			Cluster:   cluster,
-			DryRun:    func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
-			DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
+			DryRun:    w.dryRun,
+			DryRunPod: admitPod,
 			OneWriter: func() bool { return true },
 		}, simFacts{w: w}),
 		Applier:     simApplier{g},
@@ -262,6 +262,7 @@ func (g *simAgent) reconcile() {
 				break
 			}
 			a.require(obj.Spec.Template.Spec.Containers[0].Image == a.tag, "rule 3: a change passes its checks before it is applied")
+			a.require(bytes.Equal(w.applied[d.Key], d.Written) || len(w.validateUpdate(d)) == 0, "rule 3: an edit that the API rejects is not applied")
 			if a.deployment == nil {
 				a.deployment = new(*obj)
 				a.deployment.UID = types.UID(a.name)

@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,6 +17,7 @@ import (
 	appsclient "k8s.io/client-go/kubernetes/typed/apps/v1"
 	batchclient "k8s.io/client-go/kubernetes/typed/batch/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+	nodeclient "k8s.io/client-go/kubernetes/typed/node/v1"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 	"k8s.io/client-go/metadata"
 )
@@ -79,7 +81,11 @@ type (
 	noClasses struct {
 		storageclient.StorageClassInterface
 	}
-	noCronJobs struct{ batchclient.CronJobInterface }
+	noCronJobs       struct{ batchclient.CronJobInterface }
+	noRuntimes       struct{ nodeclient.NodeV1Interface }
+	noRuntimeClasses struct {
+		nodeclient.RuntimeClassInterface
+	}
 )
 
 func (c simClient) CoreV1() coreclient.CoreV1Interface  { return simCore{w: c.w} }
@@ -110,6 +116,13 @@ func (simCore) PersistentVolumes() coreclient.PersistentVolumeInterface { return
 
 func (simCore) PersistentVolumeClaims(string) coreclient.PersistentVolumeClaimInterface {
 	return noClaims{}
+}
+
+func (simClient) NodeV1() nodeclient.NodeV1Interface                { return noRuntimes{} }
+func (noRuntimes) RuntimeClasses() nodeclient.RuntimeClassInterface { return noRuntimeClasses{} }
+
+func (noRuntimeClasses) Get(_ context.Context, name string, _ metav1.GetOptions) (*nodev1.RuntimeClass, error) {
+	return nil, apierrors.NewNotFound(nodev1.Resource("runtimeclasses"), name)
 }
 
 func (noClaims) List(context.Context, metav1.ListOptions) (*v1.PersistentVolumeClaimList, error) {

@@ -24,7 +24,7 @@ const (
 
 // triggers returns what some history must cause, or else the rules below would check nothing.
 func triggers() []string {
-	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind, onPartialCopy, goneSinceStop}
+	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind, onPartialCopy, goneSinceStop, immutableField, unknownClass}
 }
 
 func (w *world) noteTriggers(problems []health.Problem) {
@@ -160,6 +160,8 @@ func (a *simApp) checkHoldHasCause() {
 		a.require(!isHeldFor(onEmptyDir) || a.files.volume == missing, "only an empty directory is held as empty")
 		a.require(!isHeldFor(onTemporary) || a.files.volume == temporary, "only an emptyDir is held as temporary")
 		a.require(!isHeldFor(withoutVolume) || (a.declaresVolume && a.files.mountPath != dataPath), "only a VOLUME needs its mount")
+		a.require(!isHeldFor(immutableField), "a hold for an immutable field ends when the edit is undone")
+		a.require(!isHeldFor(unknownClass) || a.files.runtimeClass != "", "only an unknown class is held as one")
 		a.require(!isHeldFor(portInUse) || a.lacksPort(&revision.Revision{Documents: a.documents()}), "only a port that is in use holds an edit")
 	}
 }

@@ -112,7 +112,13 @@ func (a *simApp) rollOut() {
 	i := slices.IndexFunc(a.pods, func(p *simPod) bool { return p.replicaSet.Annotations[revisionAnnotation] == hash })
 	switch {
 	case i < 0:
+		wasServing := a.serving() != nil
 		a.pods = slices.DeleteFunc(a.pods, func(p *simPod) bool { return a.stateful || !p.container.Ready })
+		if _, err := admitPod(a.w.t.Context(), "", &v1.Pod{Spec: d.Spec.Template.Spec}); err != nil {
+			a.lastFailedStart = time.Now()
+			a.require(!wasServing || !a.stateful, "rule 3: no serving pod is stopped for one that the API rejects")
+			return
+		}
 		a.pods = append(a.pods, a.newPod(hash))
 	case a.pods[i].container.Ready:
 		a.pods = a.pods[i : i+1]

@@ -29,6 +29,8 @@ func events() []event {
 		{"crashing edit", 4, edit(func(f *files) { f.command = wrong })},
 		{"mistyped image", 2, edit(func(f *files) { f.tagSuffix = "-typo" })},
 		{"mistyped setting", 3, edit(func(f *files) { f.mode = wrong })},
+		{"unknown RuntimeClass", 1, edit(func(f *files) { f.runtimeClass = "runtimeClassName: sandbox," })},
+		{"another selector for a while", 1, (*simApp).changeSelector},
 		{"correction", 3, edit((*files).correct)},
 		{"undone edit", 2, func(a *simApp) { a.edit(func(f *files) { *f = a.previousFiles }) }},
 		{"invalid file comes or goes", 1, func(a *simApp) { a.invalid = !a.invalid; a.w.scan() }},

@@ -17,7 +17,7 @@ type ledger struct {
 	// record is the last one saved, and appliedAt is when its revision became active.
 	record    *revision.Record
 	appliedAt time.Time
-	// lastFailedStart is when the latest run began that has crashed or found no image.
+	// lastFailedStart is when the latest run began that has crashed, found no image, or was rejected.
 	lastFailedStart time.Time
 	// proved is the latest revision that has passed or was restored, and beforeChange what that was at the last change.
 	proved, beforeChange *revision.Revision
@@ -107,6 +107,8 @@ func (a *simApp) prove(r *revision.Revision) {
 
 func (a *simApp) checkAcceptance(r *revision.Revision) {
 	image := a.image(a.digestOf(r))
+	pod, _ := r.Documents[len(r.Documents)-1].Pod()
+	a.require(pod.Spec.RuntimeClassName == nil || replicasOf(r) == 0, "rule 3: a revision whose pods are rejected is never good")
 	canWork := argsOf(r)[0] != wrong && (image == nil || !image.broken)
 	// Without a probe, a container counts as ready until it crashes. Without a replica, nothing can fail.
 	a.require(canWork || a.stateful || replicasOf(r) == 0, "rule 3: a revision that cannot work is never good")

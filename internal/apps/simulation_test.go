@@ -47,7 +47,7 @@ func histories(t *testing.T) uint64 {
 //	simdata_test.go    the same for volumes and ports
 //	simmove_test.go    moves of two volumes, and the commands for single workloads
 //	simagent_test.go   the agent, which can be killed before any write, with its applier and store
-//	simnode_test.go    pods, images and the registry; simapi_test.go: the API
+//	simnode_test.go    pods, images and the registry; simapi_test.go: the API; simadmission_test.go: its rejections
 //	stories_test.go    written histories on the same node, which show the rules for data
 //
 // A failure prints its history, and -run 'TestSimulation/^17$' repeats the events of one.
@@ -171,6 +171,8 @@ type files struct {
 	disk int
 	// replicas is that field with a comma, or "".
 	replicas string
+	// runtimeClass is the field runtimeClassName with a comma, or "". selector is a further label after a comma, or "".
+	runtimeClass, selector string
 	// port is that of the host, or 0 for the application's own.
 	port int
 }
@@ -355,10 +357,11 @@ func (a *simApp) documents() []manifest.Document {
 			a.name+workerSuffix, 0))
 	}
 	deployment := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {strategy: {type: %[2]s}, %[8]s
-  selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: {volumes: [%[3]s],
+  selector: {matchLabels: {app: %[1]s%[10]s}}, template: {metadata: {labels: {app: %[1]s%[10]s}}, spec: {%[11]s volumes: [%[3]s],
   containers: [{name: main, image: %[4]q, args: [%[5]s, v%[6]d], envFrom: [{configMapRef: {name: %[1]s}}], %[7]s,
   ports: [{containerPort: 80, hostPort: %[9]d}]}]}}}}`,
-		a.name, strategy, volume, a.tag+a.files.tagSuffix, a.files.command, a.files.version, container, a.files.replicas, a.port())
+		a.name, strategy, volume, a.tag+a.files.tagSuffix, a.files.command, a.files.version, container, a.files.replicas, a.port(),
+		a.files.selector, a.files.runtimeClass)
 
 	return slices.Concat(a.parse("config.yaml", config), worker, a.parse("deployment.yaml", deployment))
 }
