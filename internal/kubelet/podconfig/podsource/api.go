@@ -123,7 +123,7 @@ func (a *API) Run(ctx context.Context) error {
 			a.loop.Run(ctx)
 		}
 	})
-	if a.cfg.Restore != nil && !a.waitFirstSet(ctx) {
+	if a.cfg.Restore != nil && !a.waitFirstSet(ctx) && ctx.Err() == nil {
 		a.restore(ctx)
 	}
 	for {

@@ -345,6 +345,20 @@ func TestAPIProblems(t *testing.T) {
 
 // TestAPIRestore checks that Restore is called once, and only if the server does not respond in
 // time.
+func TestAPIStopsBeforeFirstSet(t *testing.T) {
+	client, _ := away("a")
+	api := NewAPI(APIConfig{
+		Node: "n1", Client: kubeapitest.Client(client), Ready: make(chan struct{}), Log: log(t),
+		Restore: func(context.Context) []*corev1.Pod {
+			t.Error("a source that is stopping reads the checkpoint")
+			return nil
+		},
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	testkit.Must(t, api.Run(ctx))
+}
+
 func TestAPIRestore(t *testing.T) {
 	closed := make(chan struct{})
 	close(closed)
