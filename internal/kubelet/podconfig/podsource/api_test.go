@@ -343,8 +343,6 @@ func TestAPIProblems(t *testing.T) {
 	})
 }
 
-// TestAPIRestore checks that Restore is called once, and only if the server does not respond in
-// time.
 func TestAPIStopsBeforeFirstSet(t *testing.T) {
 	client, _ := away("a")
 	api := NewAPI(APIConfig{
@@ -359,6 +357,8 @@ func TestAPIStopsBeforeFirstSet(t *testing.T) {
 	testkit.Must(t, api.Run(ctx))
 }
 
+// TestAPIRestore checks that Restore is called once, and only if the server does not respond in
+// time.
 func TestAPIRestore(t *testing.T) {
 	closed := make(chan struct{})
 	close(closed)
