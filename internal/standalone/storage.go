@@ -153,14 +153,19 @@ func runningMounts(pod *corev1.Pod, name string) (mounts []diskprobe.VolumeMount
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			for _, m := range c.VolumeMounts {
 				if m.Name == v.Name && ids[c.Name] != "" {
-					mounts = append(mounts, diskprobe.VolumeMount{
-						ContainerID: ids[c.Name],
-						Point:       filepath.Join("/", m.MountPath),
-						SubPath:     cmp.Or(m.SubPath, m.SubPathExpr), // Its part before the first variable is enough to find the disk.
-					})
+					mounts = append(mounts, volumeMount(ids[c.Name], m))
 				}
 			}
 		}
 	}
 	return mounts
+}
+
+// volumeMount describes a mount of the container with that ID. A subPathExpr is known up to its first variable.
+func volumeMount(id string, m corev1.VolumeMount) diskprobe.VolumeMount {
+	v := diskprobe.VolumeMount{ContainerID: id, Point: filepath.Join("/", m.MountPath), SubPath: cmp.Or(m.SubPath, m.SubPathExpr)}
+	if known, _, ok := strings.Cut(m.SubPathExpr, "$("); ok {
+		v.SubPath, v.IsPrefix = filepath.Dir(known), true
+	}
+	return v
 }

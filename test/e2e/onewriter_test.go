@@ -208,6 +208,42 @@ func TestDiskIsMountedLate(t *testing.T) {
 	n.holdfast("down")
 }
 
+// TestDiskIsMountedLateAtSubPath mounts a disk over the part of a hostPath volume that one of two pods has been given.
+func TestDiskIsMountedLateAtSubPath(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	device, library := testenv.LoopDevice(t, 64<<20), t.TempDir()
+	disktest.Mkfs(t, "ext4", device)
+	n := newIsolatedHost(t).startNode(t)
+	for _, app := range []string{"music", "photos"} {
+		mounts := "volumeMounts: [{name: data, mountPath: /data, subPath: " + app + "}]"
+		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
+		n.waitForApp(app)
+	}
+
+	disktest.Mount(t, device, library+"/photos", "ext4")
+	testkit.WriteFile(t, library+"/photos/note", "precious")
+	p := n.awaitProblem(health.VolumeDiskMissing, "")
+	if got := appsNamedIn(p.Message); !slices.Equal(got, []string{"photos"}) {
+		t.Errorf("got %q, want a report of the pod of photos alone", p.Message)
+	}
+
+	n.holdfast("restart", "photos")
+	n.awaitEnd(health.VolumeDiskMissing, "")
+	n.waitForApp("photos")
+	n.wantOutput(n.kubectl("exec", "deployment/photos", "--", "/demo", "cat", "/data/note"), "precious")
+	n.holdfast("down")
+}
+
+// appsNamedIn returns the Deployments of the default namespace whose pods a message names.
+func appsNamedIn(message string) (apps []string) {
+	for _, pod := range strings.Split(message, " default/")[1:] {
+		app, _, _ := strings.Cut(pod, "-")
+		apps = append(apps, app)
+	}
+	return apps
+}
+
 // TestDiskIsReplaced mounts another disk in the place of the one that a running pod uses. A disk that is only
 // unmounted is not reported, because the remedy would take it away from its pod.
 func TestDiskIsReplaced(t *testing.T) {
@@ -227,11 +263,11 @@ func TestDiskIsReplaced(t *testing.T) {
 	}
 	n := newIsolatedHost(t).startNode(t)
 	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
-	for app, subPath := range map[string]string{"player": "usb", "camera": "card"} {
-		mounts := "volumeMounts: [{name: data, mountPath: /data, subPath: " + subPath + "}]"
+	for app, part := range map[string]string{"player": "subPath: usb", "indexer": `subPathExpr: "$(DISK)"`, "camera": "subPath: card", "viewer": "subPath: card"} {
+		mounts := "env: [{name: DISK, value: usb}], volumeMounts: [{name: data, mountPath: /data, " + part + "}]"
 		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
 	}
-	for _, app := range []string{"db", "player", "camera"} {
+	for _, app := range []string{"db", "player", "indexer", "camera", "viewer"} {
 		n.waitForApp(app)
 	}
 	// awaitReplaced waits until the reports of replaced disks name these applications' pods, and no other.
@@ -240,9 +276,8 @@ func TestDiskIsReplaced(t *testing.T) {
 		n.eventually("the reports of replaced disks", func() error {
 			var got []string
 			for _, p := range n.problems() {
-				if _, pod, ok := strings.Cut(p.Message, "replaced or reconnected after pod default/"); ok {
-					app, _, _ := strings.Cut(pod, "-")
-					got = append(got, app)
+				if strings.Contains(p.Message, "replaced or reconnected") {
+					got = append(got, appsNamedIn(p.Message)...)
 				}
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
@@ -260,13 +295,15 @@ func TestDiskIsReplaced(t *testing.T) {
 	awaitReplaced("db")
 	disktest.Unmount(t, library+"/card")
 	mountDisk(library+"/card", "new")
-	awaitReplaced("camera", "db")
+	awaitReplaced("camera", "db", "viewer")
 
 	// A takeover puts the bare directory in the disk's place.
 	n.remove("camera.yaml")
+	n.remove("viewer.yaml")
 	awaitReplaced("db")
 	n.holdfast("disks", "takeover", library)
-	awaitReplaced("db", "player")
+	awaitReplaced("db", "indexer", "player")
+	n.remove("indexer.yaml")
 	n.remove("player.yaml")
 	n.holdfast("restart")
 	n.awaitProblem(health.VolumeDiskMissing, "")

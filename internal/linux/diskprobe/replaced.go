@@ -14,6 +14,8 @@ type VolumeMount struct {
 	Point       string
 	// SubPath is the part of the directory that the container has been given, or "" for all of it.
 	SubPath string
+	// IsPrefix is set if only the first directories of the part are known, which are then in SubPath.
+	IsPrefix bool
 }
 
 // A Backing is the mounts that a directory and its subdirectories are on now. It comes from the mount table alone,

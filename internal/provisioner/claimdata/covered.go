@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -80,41 +81,55 @@ func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []dis
 		records = append(records, own)
 	}
 	return slices.DeleteFunc(slices.Clone(given), func(v diskprobe.VolumeMount) bool {
-		dir := filepath.Join(b.resolved, v.SubPath)
-		return slices.ContainsFunc(records, func(m Mount) bool { return m.isBare(dir, backing.MountPointOf(dir)) })
+		return slices.ContainsFunc(records, func(m Mount) bool {
+			dir := filepath.Join(b.resolved, v.SubPath)
+			if v.IsPrefix && within(m.Point, dir) {
+				dir = m.Point // The container may be on any disk below.
+			}
+			return m.isBare(dir, backing.MountPointOf(dir))
+		})
 	})
 }
 
 // describeOutdated returns no message if all containers use the directory that the host has at the path of b.
 func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
-	users, err := diskprobe.UsersOfHidden(b.resolved)
-	if err != nil {
-		return "", "", err
+	dirs := []string{b.resolved}
+	for _, v := range given {
+		dirs = append(dirs, filepath.Join(b.resolved, v.SubPath))
 	}
-	if pod := g.firstOwnPod(users); pod != "" {
-		message = fmt.Sprintf("a disk was mounted at %s after pod %s had started: the pod still uses the directory that the disk hides, "+
-			"and backups read the disk", backing.MountPointOf(b.resolved), pod)
-		return message, "restart the pod's application with holdfast restart APP, and it then uses the data on the disk; " +
-			"what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
+	slices.Sort(dirs)
+	for _, dir := range slices.Compact(dirs) {
+		users, err := diskprobe.UsersOfHidden(dir)
+		if err != nil {
+			return "", "", err
+		}
+		if pods := g.ownPods(users); pods != "" {
+			message = fmt.Sprintf("a disk was mounted at %s, but pods that had started earlier still use the directory that the disk hides, "+
+				"which backups do not read: %s", backing.MountPointOf(dir), pods)
+			return message, "restart the application of each pod with holdfast restart APP, and it then uses the data on the disk; " +
+				"what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
+		}
 	}
 
-	if pod := g.firstOwnPod(backing.UsersOfReplaced(given)); pod != "" {
-		message = fmt.Sprintf("a disk of %s was replaced or reconnected after pod %s had started: the pod still uses the old disk, "+
-			"which backups do not read", b.path, pod)
-		return message, "stop the pod's application with holdfast stop APP; if the new disk lacks its latest files, copy them from the old disk " +
-			"or from a backup that includes that disk; then run holdfast start APP", nil
+	if pods := g.ownPods(backing.UsersOfReplaced(given)); pods != "" {
+		message = fmt.Sprintf("a disk of %s was replaced or reconnected, but pods that had started earlier still use the old disk, "+
+			"which backups do not read: %s", b.path, pods)
+		return message, "stop the application of each pod with holdfast stop APP; if the new disk lacks their latest files, copy those from the old disk " +
+			"or from a backup that includes that disk; then run holdfast start APP for each", nil
 	}
 	return "", "", nil
 }
 
-// firstOwnPod returns the name of the first of the node's pods among some containers, or "".
-func (g *Gate) firstOwnPod(containers []diskprobe.Container) string {
+// ownPods lists the node's pods among some containers for a message. It returns "" if there are none.
+func (g *Gate) ownPods(containers []diskprobe.Container) string {
+	var names []string
 	for _, c := range containers {
 		if g.hasPod(c.Pod) {
-			return cmp.Or(g.podName(c.Pod), c.Pod)
+			names = append(names, cmp.Or(g.podName(c.Pod), c.Pod))
 		}
 	}
-	return ""
+	slices.Sort(names)
+	return brief.List(slices.Compact(names), ", ")
 }
 
 // about makes p a problem of a claim or a host directory.

@@ -43,6 +43,8 @@ type MissingDiskError struct {
 	Mount
 	// Replaced indicates that another filesystem is in the disk's place, and has no data.
 	Replaced bool
+	// HiddenBy is the mount point of an empty disk that has been mounted over the directory, or "".
+	HiddenBy string
 	// Automount indicates that Point is an automount point, which has not mounted its disk. There may be no record.
 	Automount bool
 }
@@ -53,6 +55,9 @@ func (e *MissingDiskError) cause() string {
 	}
 	if e.Volume != "" {
 		return fmt.Sprintf("a part of %s is missing: no disk is mounted at %s", e.Volume, e.Point)
+	}
+	if e.HiddenBy != "" {
+		return fmt.Sprintf("%s is empty, because the disk at %s hides the directory that had its data", e.Path, e.HiddenBy)
 	}
 	if e.Replaced {
 		return fmt.Sprintf("%s is empty, and is not on the disk that had its data (%s, mounted at %s)", e.Path, e.Filesystem, e.Point)
@@ -66,6 +71,10 @@ func (e *MissingDiskError) remedy() shellword.Remedy {
 	}
 	if e.Volume != "" {
 		return shellword.Remedyf(`mount the disk, or accept the directory as it is with %q`, takeoverCommand(e.Volume))
+	}
+	if e.HiddenBy != "" {
+		return shellword.Remedyf(`unmount that disk; to move the data, stop its applications, and copy it to the disk before you mount that here again; `+
+			`or accept the empty directory with %q`, takeoverCommand(e.Path))
 	}
 	return shellword.Remedyf(`mount the disk; if it is lost, mount a new one and use "holdfast restore --claim CLAIM BACKUP" (--application for a hostPath volume); `+
 		`or accept the directory as it is with %q`, takeoverCommand(e.Path))
@@ -102,6 +111,8 @@ func (m Mount) check(now dirState) *MissingDiskError {
 		return &MissingDiskError{Mount: m}
 	case now.hasData, now.filesystem == m.Filesystem:
 		return nil
+	case now.point != m.Point && within(now.point, m.Point):
+		return &MissingDiskError{Mount: m, HiddenBy: now.point}
 	default:
 		return &MissingDiskError{Mount: m, Replaced: now.point == m.Point}
 	}

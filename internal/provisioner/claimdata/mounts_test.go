@@ -14,7 +14,7 @@ import (
 
 func TestMountCheck(t *testing.T) {
 	recorded := Mount{Path: "/srv/data", Point: "/mnt/disk", Filesystem: "ext4 1"}
-	const there, missing, replaced = "there", "missing", "replaced"
+	const there, missing, replaced, hidden = "there", "missing", "replaced", "hidden"
 	for name, test := range map[string]struct {
 		now  dirState
 		want string
@@ -28,12 +28,16 @@ func TestMountCheck(t *testing.T) {
 		"the data was copied to that disk": {dirState{"/mnt/disk/data", "/mnt/disk", "xfs 2", true}, there},
 		"the link leads to another disk":   {dirState{"/mnt/big/data", "/mnt/big", "xfs 2", true}, there},
 		"it has a disk to itself now":      {dirState{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", true}, there},
+		"a blank disk is mounted over it":  {dirState{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", false}, hidden},
 	} {
-		got := there
-		if err := recorded.check(test.now); err != nil && err.Replaced {
+		got := missing
+		switch err := recorded.check(test.now); {
+		case err == nil:
+			got = there
+		case err.Replaced:
 			got = replaced
-		} else if err != nil {
-			got = missing
+		case err.HiddenBy != "":
+			got = hidden
 		}
 		if got != test.want {
 			t.Errorf("%s: the data is %s, want %s", name, got, test.want)

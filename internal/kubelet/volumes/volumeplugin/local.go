@@ -110,7 +110,7 @@ func checkSameDir(source, dir string) error {
 		return err
 	}
 	if !os.SameFile(a, b) {
-		return fmt.Errorf("something other than %s is mounted on %s: unmount it", source, dir)
+		return fmt.Errorf("%s is no longer what the pod has mounted on %s, as after a change of its disk: delete the pod", source, dir)
 	}
 	return nil
 }
