@@ -263,7 +263,12 @@ func TestDiskIsReplaced(t *testing.T) {
 	}
 	n := newIsolatedHost(t).startNode(t)
 	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
-	for app, part := range map[string]string{"player": "subPath: usb", "indexer": `subPathExpr: "$(DISK)"`, "camera": "subPath: card", "viewer": "subPath: card"} {
+	for app, part := range map[string]string{
+		"player":  "subPath: usb",
+		"indexer": `subPathExpr: "$(DISK)", readOnly: true`,
+		"camera":  "subPath: card",
+		"viewer":  "subPath: card, readOnly: true",
+	} {
 		mounts := "env: [{name: DISK, value: usb}], volumeMounts: [{name: data, mountPath: /data, " + part + "}]"
 		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
 	}

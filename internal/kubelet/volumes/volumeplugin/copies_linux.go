@@ -45,7 +45,11 @@ func unlinkAt(parent int, name string, flags int) error {
 	if isMount, probeErr := mountedAt(parent, name); isMount || probeErr != nil {
 		return err
 	}
+	return unlinkMounted(parent, name, flags)
+}
 
+// unlinkMounted is unlinkat(2) for a file that is a mount point. It detaches all mounts on the file, and no others.
+func unlinkMounted(parent int, name string, flags int) error {
 	points, err := mountPoints()
 	if err != nil {
 		return err
@@ -61,7 +65,7 @@ func unlinkAt(parent int, name string, flags int) error {
 		return unix.Unlinkat(parent, name, flags)
 	})
 	if err != nil {
-		return fmt.Errorf("detach the mounts on it at other paths: %w", err)
+		return fmt.Errorf("detach the mounts on it: %w", err)
 	}
 	return nil
 }

@@ -81,9 +81,14 @@ func unmountBelow(ctx context.Context, dir string) error {
 	}
 }
 
-// release removes the uppermost mount on a path, and the mounts inside it. A mount that is busy or hangs is
+// release removes the mounts on a path, and the mounts inside them. A mount that is busy or hangs is
 // detached, so that nothing reaches its files through the path any more.
 func release(ctx context.Context, point string) error {
+	// A mount point that cannot be replaced, because it covers files, is no bind mount of the kubelet's.
+	if stacked, _ := isStacked(point); stacked && replaceMountPoint(point) == nil {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	_, err := fscall.Await(ctx, func() (int, error) {
@@ -96,6 +101,9 @@ func release(ctx context.Context, point string) error {
 	})
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, unix.EINVAL) { // Only a covered copy remains; see copies_linux.go.
+		return replaceMountPoint(point)
 	}
 
 	// A lazy unmount includes the mounts inside, so it must not propagate either.

@@ -193,9 +193,12 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 // tearDown unmounts the volume at dir and removes dir.
 func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error {
 	var err error
-	if id.Kind == podvolumes.NFS {
+	switch id.Kind {
+	case podvolumes.NFS:
 		err = unmountNFS(ctx, dir, h.nfsUnmountTimeout)
-	} else {
+	case podvolumes.Local:
+		err = unbind(dir)
+	default:
 		err = unmount(dir)
 	}
 	if err != nil {
