@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -134,6 +135,9 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		return nil, fmt.Errorf("wait for the first read of %s: %w", ref, context.Cause(ctx))
 	}
 
+	if err := s.checkConfirmed(e); err != nil {
+		return nil, err
+	}
 	object, synced, err := s.last(e)
 	switch {
 	case !synced && err == nil:
@@ -144,6 +148,16 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		return nil, apierrors.NewNotFound(resources[ref.Kind], ref.Name)
 	}
 	return object, nil
+}
+
+// checkConfirmed returns an error while an entry's cached object may not be served.
+func (s *Store) checkConfirmed(e *entry) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !e.synced || !e.unconfirmed {
+		return nil
+	}
+	return cmp.Or(e.outage, fmt.Errorf("the API server has not returned %s yet", e.ref))
 }
 
 // last returns an entry's cached state.

@@ -5,6 +5,7 @@
 // request, and returns the last seen version while the API server is unreachable. Immutable objects
 // are not watched, but read again for each new user. Config.Strategy can replace the watches of
 // ConfigMaps and Secrets with polling, and Config.PollClaims those of claims and PersistentVolumes.
+// A polled claim that gains a user is served only once it has been read again.
 // Service account tokens are cached and renewed. Services, which pods see
 // as environment variables, share one watch that starts at the first read.
 //
@@ -109,6 +110,9 @@ type entry struct {
 	ready          chan struct{}
 	requestedAt    time.Time // when the entry was created or last invalidated
 	requestIsFresh bool      // the request in flight was sent after requestedAt
+	// unconfirmed is set from a new user of a polled claim until the next fresh response. The cached claim is
+	// not served meanwhile: it may be another claim of the same name, whose data is not for that user.
+	unconfirmed bool
 
 	cancel      context.CancelFunc // stops the watch; nil until it starts
 	users       map[types.UID]bool
@@ -242,6 +246,7 @@ func (s *Store) acquireLocked(uid types.UID, ref podvolumes.Ref) {
 	case s.rereads(ref), s.polls(ref), immutable(e.object):
 		// No watch reports that the object was changed, or deleted and created again.
 		e.invalidateLocked()
+		e.unconfirmed = ref.Kind == podvolumes.RefClaim
 	case e.outage != nil:
 		e.requestNow.Notify() // the new pod should not wait for the end of a long backoff
 	}
@@ -276,13 +281,15 @@ func (s *Store) update(e *entry, object runtime.Object) (changed bool) {
 	}
 	s.mu.Lock()
 	isNew := !e.synced || !sameVersion(e.object, object)
+	wasWithheld := e.unconfirmed && e.requestIsFresh
+	e.unconfirmed = e.unconfirmed && !e.requestIsFresh
 	e.object = object
 	e.synced = true
 	e.err = nil
 	e.outage = nil
 	s.markReadyLocked(e)
 	s.mu.Unlock()
-	if isNew {
+	if isNew || wasWithheld {
 		s.notifyUsers(e)
 	}
 	return isNew

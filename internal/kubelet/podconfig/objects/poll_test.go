@@ -1,14 +1,18 @@
 package objects
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 func size(text string) v1.ResourceList {
@@ -114,5 +118,31 @@ func TestPollClaims(t *testing.T) {
 		if got := w.called("list persistentvolumeclaims") + w.called("list persistentvolumes"); got != 0 {
 			t.Errorf("%d lists, which the node authorizer forbids", got)
 		}
+	})
+}
+
+// After a restore of etcd, a pod returns whose claim has the name of a later one. The node authorizer has not seen it yet.
+func TestNewPodGetsNoCachedClaim(t *testing.T) {
+	runWith(t, Config{PollClaims: true}, func(t *testing.T, w *world) {
+		w.putStorage("20", v1.ClaimBound, "1Gi")
+		w.store.Acquire(podWithClaim("later"))
+		w.wantStorage("20")
+
+		w.fail(apierrors.NewForbidden(resources[podvolumes.RefClaim], "c", errors.New("no relationship found")))
+		w.store.Acquire(podWithClaim("restored"))
+		if claim, err := w.store.GetClaim(t.Context(), "ns", "c"); !apierrors.IsForbidden(err) {
+			t.Errorf("got %v, %v; want the API server's error", claim, err)
+		}
+
+		w.notified()
+		w.fail(nil)
+		time.Sleep(time.Minute)
+		w.wantNotified("later", "restored") // although the claim is unchanged
+		w.wantStorage("20")
+
+		// Without a new pod, an outage takes the claim from nobody.
+		w.fail(errors.New("connection refused"))
+		time.Sleep(time.Hour)
+		w.wantStorage("20")
 	})
 }

@@ -49,7 +49,7 @@ func (s *Store) beginRead(e *entry) (awaited bool) {
 	}
 	select {
 	case <-e.ready:
-		return false
+		return e.unconfirmed
 	default:
 		return true
 	}
