@@ -16,13 +16,23 @@ func HasNodeFilesystem(pv *v1.PersistentVolume, id diskprobe.Identity) bool {
 	return mode == v1.PersistentVolumeFilesystem && id.Kind == diskprobe.Block && !id.Volatile
 }
 
+// HasLeftClaim reports whether an operator has taken pv from the claim that the provisioner saw last. The
+// operator may have erased that claim's filesystem.
+func HasLeftClaim(pv *v1.PersistentVolume) bool {
+	last := pv.Annotations[AnnLastClaim]
+	return last != "" && last != string(claimUID(pv))
+}
+
 // CheckFilesystem returns an error if the device of pv does not have the claim's filesystem. recorded is the
 // identity in the PV's annotation, and found that of the device at its path. For a disk without a serial
 // number, the filesystem's UUID is the only evidence that outlasts a reboot.
 func CheckFilesystem(pv *v1.PersistentVolume, recorded, found diskprobe.Identity) error {
 	want, annotated := pv.Annotations[AnnFilesystemUUID]
-	if !annotated && recorded.Compare(found) != diskprobe.Same {
+	switch isSameDisk := recorded.Compare(found) == diskprobe.Same; {
+	case !annotated && !isSameDisk:
 		want = recorded.FilesystemUUID // an earlier provisioner has recorded only the identity
+	case isSameDisk && HasLeftClaim(pv):
+		return nil
 	}
 	if !HasNodeFilesystem(pv, found) || want == "" || want == found.FilesystemUUID {
 		return nil

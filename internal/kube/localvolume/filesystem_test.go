@@ -48,3 +48,20 @@ func TestCheckFilesystem(t *testing.T) {
 		}
 	}
 }
+
+// An operator has removed the claimRef of a retained PV, and another claim has bound it.
+func TestCheckFilesystemForNextClaim(t *testing.T) {
+	pv := &v1.PersistentVolume{}
+	pv.Annotations = map[string]string{AnnFilesystemUUID: "a", AnnLastClaim: "first"}
+	pv.Spec.ClaimRef = &v1.ObjectReference{UID: "second"}
+	recorded := diskprobe.Identity{Kind: diskprobe.Block, Boot: "1", Sequence: "1", FilesystemUUID: "a"}
+
+	erased := diskprobe.Identity{Kind: diskprobe.Block, Boot: "1", Sequence: "1"}
+	if err := CheckFilesystem(pv, recorded, erased); err != nil {
+		t.Errorf("the disk was erased: got %v", err)
+	}
+	other := diskprobe.Identity{Kind: diskprobe.Block, Boot: "2", Sequence: "1", FilesystemUUID: "b"}
+	if err := CheckFilesystem(pv, recorded, other); err == nil {
+		t.Error("disks have changed places: got no error")
+	}
+}

@@ -20,8 +20,8 @@ const (
 	// PV from a copy that was made before the PV was bound.
 	AnnLastClaim = "holdfast.dev/last-claim"
 	// AnnFilesystemUUID is the UUID of the first filesystem that the provisioner has seen on the device of
-	// a bound PV. Unlike the disk's identity, it does not follow a change. An operator empties it to accept
-	// another filesystem.
+	// a bound PV. Unlike the disk's identity, it follows a change only between two claims. An operator empties
+	// it to accept another filesystem.
 	AnnFilesystemUUID = "holdfast.dev/filesystem-uuid"
 
 	annProvisionedBy     = "pv.kubernetes.io/provisioned-by"

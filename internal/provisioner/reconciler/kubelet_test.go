@@ -62,7 +62,7 @@ func TestKubeletReadsTheRecords(t *testing.T) {
 	})
 }
 
-func TestFilesystemUUIDIsRecordedOnce(t *testing.T) {
+func TestFilesystemUUIDIsRecordedOncePerClaim(t *testing.T) {
 	n := newTestNode(t)
 	device := n.addDevice("a")
 	pv := n.edit(n.awaitOffer("a"), bind)
@@ -95,6 +95,16 @@ func TestFilesystemUUIDIsRecordedOnce(t *testing.T) {
 	wantRecorded(first)
 	n.edit(pv, func(pv *v1.PersistentVolume) { pv.Annotations[localvolume.AnnFilesystemUUID] = "" })
 	wantRecorded(second)
+
+	// An operator reclaims the retained disk by hand.
+	n.edit(pv, func(pv *v1.PersistentVolume) {
+		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
+		release(pv)
+	})
+	n.awaitState("a", lifecycle.StateReleased, "")
+	third := format()
+	n.edit(pv, func(pv *v1.PersistentVolume) { pv.Spec.ClaimRef, pv.Status.Phase = nil, v1.VolumeAvailable })
+	wantRecorded(third)
 }
 
 func TestRemedyOfAFilesystemThatIsShutDown(t *testing.T) {

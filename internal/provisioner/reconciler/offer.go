@@ -239,9 +239,10 @@ func (r *Reconciler) recordAnnotations(f lifecycle.Facts) map[string]string {
 		annotations[localpv.AnnLastClaim] = string(f.Record.ClaimUID)
 	}
 
-	// The UUID is recorded once, and only from the disk that the PV was created for.
+	// The UUID is recorded once for each claim, and only from the disk that the PV was created for.
 	hasFilesystem := isVolume(&f.Record, &f.Entry) && localvolume.HasNodeFilesystem(f.PV, f.Entry.Identity)
-	if hasFilesystem && localpv.Bound(f.PV) && f.PV.Annotations[localvolume.AnnFilesystemUUID] == "" {
+	isUnrecorded := localpv.Bound(f.PV) && f.PV.Annotations[localvolume.AnnFilesystemUUID] == ""
+	if hasFilesystem && (isUnrecorded || localvolume.HasLeftClaim(f.PV)) {
 		annotations[localvolume.AnnFilesystemUUID] = f.Entry.Identity.FilesystemUUID
 	}
 	return annotations
