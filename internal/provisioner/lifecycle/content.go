@@ -43,7 +43,11 @@ func held(f Facts, why string) Step {
 	if r := f.Record; r.dirty() || f.Lookalike != "" {
 		step.Code = health.VolumeHeld
 		if r.Recoverable() {
-			step.Hint = f.Node.HeldHint(r.Tenant(), f.Path)
+			tenant := r.Tenant()
+			if !f.Node.Standalone {
+				tenant.VolumeName = f.PVName
+			}
+			step.Hint = f.Node.HeldHint(tenant, f.Path)
 		}
 	}
 	return step

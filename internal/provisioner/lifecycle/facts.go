@@ -36,6 +36,8 @@ type Facts struct {
 
 	// PV is nil if the volume has no PersistentVolume.
 	PV *v1.PersistentVolume
+	// PVName is the name that the volume's PV would get. It is set only if there is no PV.
+	PVName string
 	// Claim is the claim of PV or, without a PV, the claim that is entitled to the volume's data. It is
 	// nil if there is no such claim, or if it was not read.
 	Claim *v1.PersistentVolumeClaim

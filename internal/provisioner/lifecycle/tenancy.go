@@ -75,6 +75,9 @@ type Tenant struct {
 	Claim string
 	// Volume is the value of AnnRecover that selects the claim's data.
 	Volume string
+	// VolumeName is what a new claim must have as its volumeName, or "". Without it, a cluster's volume
+	// controller may bind the claim to a free disk.
+	VolumeName string
 	// Released is set once the claim's deletion was observed.
 	Released bool
 	// Ephemeral is set if the claim is a pod's generic ephemeral volume.
@@ -143,7 +146,11 @@ func (n Node) DeleteRetainedHint(pv *v1.PersistentVolume) shellword.Remedy {
 
 func annotatedClaim(t Tenant) string {
 	namespace, _, _ := strings.Cut(t.Claim, "/")
-	return fmt.Sprintf("create a claim in namespace %s with the annotation %s=%s (%s)", namespace, AnnRecover, t.Volume, replaceClaim)
+	fields := fmt.Sprintf("the annotation %s=%s", AnnRecover, t.Volume)
+	if t.VolumeName != "" {
+		fields += " and the volumeName " + t.VolumeName
+	}
+	return fmt.Sprintf("create a claim in namespace %s with %s (%s)", namespace, fields, replaceClaim)
 }
 
 // Ephemeral reports whether claim is a pod's generic ephemeral volume.

@@ -30,3 +30,14 @@ func TestRecoveryHint(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// A cluster's volume controller would bind a claim without a volumeName to any free disk.
+func TestHeldDiskNamesItsVolume(t *testing.T) {
+	for standalone, want := range map[bool]bool{false: true, true: false} {
+		f := Facts{Node: Node{Standalone: standalone}, PVName: "local-pv-1", Record: Record{Phase: PhaseUsed, Claim: "default/db", ClaimUID: "1"}}
+		hint := string(held(f, "has data").Hint)
+		if got := strings.Contains(hint, "pvc-1 and the volumeName local-pv-1"); got != want {
+			t.Errorf("standalone %t: got %q, want a volumeName: %t", standalone, hint, want)
+		}
+	}
+}

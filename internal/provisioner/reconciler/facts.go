@@ -200,6 +200,7 @@ func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
 // factsWithoutPV completes f for a volume that has no PV of this provisioner.
 func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) lifecycle.Facts {
 	f.Node = r.cfg.Node
+	f.PVName = localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)
 	if f.Entry.Err != nil {
 		f.Record = dirtiest(r.recordsAt(f.Path))
 		return f
