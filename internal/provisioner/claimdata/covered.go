@@ -19,14 +19,15 @@ type binding struct {
 	// path is the volume's path as it is configured, and resolved is that without symlinks.
 	path, resolved string
 	isDevice       bool
+	showsSubmounts bool
 	// checked describes the volume's mounts and containers when those were last seen to agree, or is "".
 	checked string
 }
 
 // noteBinding records that a pod uses the claim or host directory with that name. After a restart of the agent,
 // the pod may already be running.
-func (g *Gate) noteBinding(name, path string) {
-	b := binding{path: path, resolved: realPath(path), isDevice: isDevice(path)}
+func (g *Gate) noteBinding(name, path string, showsSubmounts bool) {
+	b := binding{path: path, resolved: realPath(path), isDevice: isDevice(path), showsSubmounts: showsSubmounts}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.bindings[name] = b
@@ -95,7 +96,9 @@ func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []dis
 func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
 	dirs := []string{b.resolved}
 	for _, v := range given {
-		dirs = append(dirs, filepath.Join(b.resolved, v.SubPath))
+		if b.showsSubmounts { // Otherwise a new pod would not get a disk at its subPath either.
+			dirs = append(dirs, filepath.Join(b.resolved, v.SubPath))
+		}
 	}
 	slices.Sort(dirs)
 	for _, dir := range slices.Compact(dirs) {

@@ -120,7 +120,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 		if showsSubmounts {
 			_ = g.acceptSubmounts(path)
 		}
-		g.noteBinding(v.Claim, path)
+		g.noteBinding(v.Claim, path, showsSubmounts)
 		return nil
 	}
 
@@ -130,7 +130,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	if wait {
 		return missing
 	}
-	g.noteBinding(v.Claim, path)
+	g.noteBinding(v.Claim, path, showsSubmounts)
 	return nil
 }
 
