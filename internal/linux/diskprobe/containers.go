@@ -108,11 +108,11 @@ func (t *mountTable) hiddenAt(path string) (hidden []location) {
 }
 
 // visibleMountIn returns a mount of one of dirs or of a part of it, or nil. It omits a mount that propagation has
-// covered too.
+// covered too, and another pod's volume, which a container sees if it has mounted a directory above the kubelet's.
 func (t *mountTable) visibleMountIn(dirs []location) *mount {
 	for _, dir := range dirs {
 		for _, m := range t.bySuperblock[dir.superblock] {
-			if contains(dir.path, m.root) && t.byPoint[m.point] == m {
+			if contains(dir.path, m.root) && t.byPoint[m.point] == m && !m.forPod() {
 				return m
 			}
 		}

@@ -54,6 +54,7 @@ func TestMountOfHiddenDirectory(t *testing.T) {
 		"mounted after the disk":   {system + disk, "11 10 8:17 /db /data rw - ext4 /dev/sdb1 rw\n", false},
 		"no disk":                  {system, early, false},
 		"a parent":                 {system + disk, "11 10 8:1 / /host rw - ext4 /dev/sda1 rw\n", false},
+		"another pod's subPath":    {system + disk, "11 10 8:1 /srv/db/a /host/pods/a/volume-subpaths/v/c/0 rw - ext4 /dev/sda1 rw\n", false},
 		"bound onto itself":        {system + "2 1 8:1 /srv /srv rw - ext4 /dev/sda1 rw\n", early, false},
 		"a subvolume on the same":  {system + "2 1 8:1 /volumes/srv /srv rw - btrfs /dev/sda1 rw\n", early, true},
 		"the disk has propagated":  {system + "2 1 8:17 / /srv/db rw - ext4 /dev/sdb1 rw\n", early + "12 11 8:17 / /data rw - ext4 /dev/sdb1 rw\n", false},
