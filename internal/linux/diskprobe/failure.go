@@ -35,3 +35,38 @@ func checkNotShutDown(path string, stat *unix.Statfs_t) error {
 	}
 	return nil
 }
+
+// hasFailedFilesystem reports whether a pod has the filesystem of a device mounted, and that has failed.
+func (v *view) hasFailedFilesystem(device uint64) bool {
+	for _, m := range v.podMounts()[device] {
+		isForcedReadOnly := !m.readOnly && slices.Contains(strings.Split(m.options, ","), "ro")
+		if isForcedReadOnly || isEmergencyReadOnly(m.options) || isShutDown(m.point) {
+			return true
+		}
+	}
+	return false
+}
+
+func isShutDown(path string) bool {
+	var stat unix.Stat_t
+	if err := unix.Lstat(path, &stat); err != nil {
+		return errors.Is(err, unix.EIO)
+	}
+	var fs unix.Statfs_t
+	return unix.Statfs(path, &fs) == nil && checkNotShutDown(path, &fs) != nil
+}
+
+// podMountsByDevice returns the mounts of whole filesystems that a kubelet has made for pods.
+func (v *view) podMountsByDevice() map[uint64][]*mount {
+	table, err := v.mounts()
+	if err != nil {
+		return nil // nothing is known to have failed
+	}
+	found := map[uint64][]*mount{}
+	for _, m := range table.all {
+		if m.root == "/" && m.forPod() {
+			found[m.device()] = append(found[m.device()], m)
+		}
+	}
+	return found
+}

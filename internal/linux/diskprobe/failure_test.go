@@ -52,7 +52,22 @@ func TestFailedFilesystem(t *testing.T) {
 				t.Fatalf("before the failure: error %v, read-only %v", e.Err, e.ReadOnly)
 			}
 
+			// The same disk is also offered as a device, whose filesystem a pod has mounted.
+			ofPod := t.TempDir() + "/volumes/kubernetes.io~local-volume/pv"
+			testkit.Must(t, os.MkdirAll(ofPod, 0o755))
+			testkit.Must(t, unix.Mount(dir+"/disk", ofPod, "", unix.MS_BIND, ""))
+			t.Cleanup(func() { testkit.Must(t, unix.Unmount(ofPod, unix.MNT_DETACH)) })
+			if e := inv.Inspect(t.Context(), device.Path); e.Err != nil || e.FilesystemFailed {
+				t.Fatalf("the device before the failure: error %v, failed %v", e.Err, e.FilesystemFailed)
+			}
+
 			test.fail(t, device, dir+"/disk")
+			testkit.Eventually(t, "the failure shows for the device", func() error {
+				if e := inv.Inspect(t.Context(), device.Path); !e.FilesystemFailed {
+					return errors.Join(errors.New("its filesystem has not failed"), e.Err)
+				}
+				return nil
+			})
 			testkit.Eventually(t, "the failure shows", func() error {
 				if e := scan(); !e.ReadOnly && !errors.Is(e.Err, unix.EIO) {
 					return errors.Join(errors.New("the entry is writable"), e.Err)

@@ -63,8 +63,10 @@ type Entry struct {
 	Kind     Kind
 	Size     int64 // bytes: of the device, or of the whole filesystem
 	ReadOnly bool
-	Identity Identity
-	Hardware Hardware
+	// FilesystemFailed is set for a device whose filesystem is mounted for a pod, and has failed.
+	FilesystemFailed bool
+	Identity         Identity
+	Hardware         Hardware
 	// Activity is set by Scan only.
 	Activity Activity
 	// Err is the reason why the entry is not a usable volume. If it is set, only Name and Path are
@@ -191,6 +193,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 		if info, err := h.file.Stat(); err == nil {
 			h.changed = info.Sys().(*syscall.Stat_t).Ctim.Nano()
 		}
+		h.filesystemFailed = h.id.Kind == Block && v.hasFailedFilesystem(h.id.Device)
 		return h, h.file.Close()
 	})
 	if err != nil {
@@ -201,6 +204,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 	e.Kind = h.id.Kind
 	e.Size = h.id.Size
 	e.ReadOnly = h.readOnly
+	e.FilesystemFailed = h.filesystemFailed
 	e.Identity = h.id
 	e.stamp = h.stamp
 	e.Hardware = describeHardware(h.id.Device)
@@ -221,10 +225,11 @@ type view struct {
 	// Each of these functions reads a table on its first call, and then returns the same result.
 	pods       func() (podVolumes, error)
 	mounts     func() (*mountTable, error)
-	hostMounts func() *mountTable       // see [hostMounts]
-	serials    func() map[string]int    // see [countSerials]
-	loops      func() map[uint64]string // see [loopsByDevice]
-	system     func() map[uint64]string // see [view.systemDisks]
+	hostMounts func() *mountTable         // see [hostMounts]
+	podMounts  func() map[uint64][]*mount // see [view.podMountsByDevice]
+	serials    func() map[string]int      // see [countSerials]
+	loops      func() map[uint64]string   // see [loopsByDevice]
+	system     func() map[uint64]string   // see [view.systemDisks]
 
 	// backing maps a device number to a func() (Identity, error); see [view.backingDevice].
 	backing sync.Map
@@ -241,6 +246,7 @@ func (inv *Inventory) newView() *view {
 		loops:      sync.OnceValue(loopsByDevice),
 	}
 	v.pods = sync.OnceValues(func() (podVolumes, error) { return v.readPodVolumes(inv.podsDir) })
+	v.podMounts = sync.OnceValue(v.podMountsByDevice)
 	v.system = sync.OnceValue(v.systemDisks)
 	return v
 }
@@ -259,6 +265,9 @@ type handle struct {
 	file     *os.File
 	id       Identity
 	readOnly bool
+
+	// Set for a Block only.
+	filesystemFailed bool
 
 	// Set for a Filesystem only.
 	mount   *mount

@@ -40,6 +40,12 @@ func inService(f Facts) Step {
 		step.Code = health.VolumeFailed
 		return step
 	}
+	if f.Entry.FilesystemFailed {
+		step := rest(stateOf(f.PV), ReasonReadOnly, "has a filesystem that has failed, and accepts no writes; "+
+			"read the kernel's log, stop the volume's pods, and repair the filesystem before you start them again")
+		step.Code = health.VolumeFailed
+		return step
+	}
 
 	step := checkSize(f)
 	err := lastingHazards(f)

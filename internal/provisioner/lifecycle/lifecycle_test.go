@@ -149,6 +149,7 @@ var changes = map[string]func(*Facts){
 	"volatile":    func(f *Facts) { f.Entry.Identity.Volatile, f.Record.Identity.Volatile = true, true },
 	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
 	"read-only":   func(f *Facts) { f.Entry.ReadOnly = true },
+	"fs-failed":   func(f *Facts) { f.Entry.FilesystemFailed = true },
 	"dataset": func(f *Facts) {
 		id := diskprobe.Identity{Kind: diskprobe.Filesystem, FSType: "zfs", FSID: "1"}
 		f.Entry.Kind, f.Entry.Identity, f.Record.Identity = id.Kind, id, id
@@ -307,6 +308,7 @@ func TestDecide(t *testing.T) {
 		"available read-only":                        "withdraw offered VolumeWithdrawn",
 		"available read-only for-readers":            "rest offered",
 		"bound read-only":                            "rest bound VolumeReadOnly",
+		"bound fs-failed":                            "rest bound VolumeReadOnly",
 		"bound read-only for-readers":                "rest bound",
 		"bound read-only replaced long":              "rest failed VolumeReplaced",
 		"released read-only for-readers":             "rest failed VolumeFailedDelete",

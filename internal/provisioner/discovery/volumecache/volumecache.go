@@ -44,7 +44,8 @@ func (e *Entry) equal(o *Entry) bool {
 		return false
 	}
 
-	sameVolume := e.Size == o.Size && e.ReadOnly == o.ReadOnly && e.Identity == o.Identity && e.Activity == o.Activity
+	sameHealth := e.ReadOnly == o.ReadOnly && e.FilesystemFailed == o.FilesystemFailed
+	sameVolume := e.Size == o.Size && sameHealth && e.Identity == o.Identity && e.Activity == o.Activity
 	if e.Class != o.Class || !sameVolume {
 		return false
 	}
