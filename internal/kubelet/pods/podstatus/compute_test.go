@@ -540,6 +540,15 @@ func TestInitializedStaysTrue(t *testing.T) {
 	}
 }
 
+func TestRestartCountOfAnAdoptedPod(t *testing.T) {
+	in := Input{Pod: pod(v1.RestartPolicyAlways, "a", withInit("i")), Observed: seen("a:running i:0"), Now: now}
+	in.Previous = Compute(in)
+	in.Previous.InitContainerStatuses[0].RestartCount = 1
+	if got := Compute(in).InitContainerStatuses[0].RestartCount; got != 1 {
+		t.Errorf("got the restart count %d, want the one that the API has, 1", got)
+	}
+}
+
 // Only its sandboxes record when a static pod started.
 func TestStartTimeOfAnAdoptedPod(t *testing.T) {
 	before := now.Add(-time.Hour).Truncate(time.Second)

@@ -150,6 +150,10 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 		StopSignal:         stopSignal(c, run),
 		User:               user(run),
 	}
+	if c.old != nil {
+		// The upstream kubelet can number a run from zero again, and keeps the higher count only in the API.
+		s.RestartCount = max(s.RestartCount, c.old.RestartCount)
+	}
 	sameRun := c.old != nil && c.old.ContainerID == s.ContainerID
 	if c.Progress != nil && sameRun && c.old.Resources != nil {
 		s.Resources = c.old.Resources.DeepCopy() // unchanged until the resize completes
