@@ -75,8 +75,13 @@ func followsJournal(ours facts, container string) bool {
 	if ours[status+"state.terminated.exitCode"] != nil && len(codes) > 1 {
 		codes = codes[:len(codes)-1] // the newest run is the current state
 	}
-	return ours[status+"restartCount"] == float64(strings.Count(journal, "start ")-1) &&
-		fmt.Sprint(ours[status+"lastState.terminated.exitCode"]) == codes[len(codes)-1]
+	return countsJournal(ours, container) && fmt.Sprint(ours[status+"lastState.terminated.exitCode"]) == codes[len(codes)-1]
+}
+
+// countsJournal reports whether the restart count of an init container is the one in the journal.
+func countsJournal(ours facts, container string) bool {
+	journal, _ := ours["journal["+container+"]"].(string)
+	return ours["status.initContainerStatuses["+container+"].restartCount"] == float64(strings.Count(journal, "start ")-1)
 }
 
 var accepted = []acceptedDifference{
@@ -170,6 +175,11 @@ var accepted = []acceptedDifference{
 		reason: "upstream forgets the last run of an init container with its sandbox",
 		line:   re(`^status\.initContainerStatuses\[(\w+)\]\.(restartCount|lastState)`), story: re(newSandbox),
 		onlyIf: followsJournal,
+	},
+	{
+		reason: "the same for a static pod, whose completed init containers neither kubelet takes from the mirror after an outage",
+		line:   re(`^status\.initContainerStatuses\[(\w+)\]\.restartCount`), story: re(`(?s)\nstatic\n.*` + newSandbox + `.*` + anyOutage),
+		onlyIf: countsJournal,
 	},
 	{
 		reason: "upstream has no run to describe while an init container cannot start in a new sandbox, and calls it ready",
