@@ -45,8 +45,8 @@ func newValidate(invocation string, opts *options) *cobra.Command {
 its file and line or flag, the field, and the remedy. An unknown field is an error
 too. With --kubeconfig, the command also checks that this host suits the
 configuration. For the node's own configuration, /var/lib/kubelet/config.yaml, an
-unsuitable host or a missing file is an error. For any other it is a warning,
-because that configuration may be meant for another host.
+unsuitable host or a missing file that the start needs is an error. For any other
+it is a warning, because that configuration may be meant for another host.
 
 A FILE is either a value for --config, or a systemd environment file whose
 variables contain flags. Given neither flags nor an environment file, the command
@@ -134,6 +134,8 @@ func validate(cmd *cobra.Command, opts *options, v validation) (warnings []strin
 				fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), line)
 			}
 			errs = slices.Concat(errs, asErrors(cfg.CheckHost()), asErrors(report.Findings))
+		case cfg.Kubeconfig == "" && isOwn(file):
+			warnings = append(warnings, "this host was not checked, because --kubeconfig is missing: pass all of the kubelet's flags, or no arguments on a kubeadm node")
 		case cfg.Kubeconfig == "":
 			// This is not a node's whole command line.
 		case isOwn(file):

@@ -139,6 +139,19 @@ func TestValidateOwnConfiguration(t *testing.T) {
 	}
 }
 
+func TestValidateSaysThatTheHostWasNotChecked(t *testing.T) {
+	config := writeFile(t, t.TempDir(), "config.yaml", configHead)
+	cmd, opts := &cobra.Command{}, &options{}
+	cmd.SetContext(t.Context())
+	opts.AddTo(cmd.Flags())
+	testkit.Must(t, cmd.Flags().Parse([]string{"--config", config}))
+
+	warnings, err := validate(cmd, opts, validation{nodeConfig: config})
+	if err != nil || !strings.Contains(fmt.Sprint(warnings), "this host was not checked") {
+		t.Errorf("got the warnings %q and the error %v, want only a warning", warnings, err)
+	}
+}
+
 func TestValidateEnvironmentFiles(t *testing.T) {
 	dir := t.TempDir()
 	config := writeFile(t, dir, "config.yaml", configHead)
