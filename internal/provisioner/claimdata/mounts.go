@@ -47,6 +47,15 @@ type MissingDiskError struct {
 	HiddenBy string
 	// Automount indicates that Point is an automount point, which has not mounted its disk. There may be no record.
 	Automount bool
+
+	// submounts has the mount points of all missing submounts, if only submounts are missing. Mount is the first.
+	submounts []string
+}
+
+// Spares reports whether a directory inside the volume, without the mounts below it, is on none of the missing disks.
+func (e *MissingDiskError) Spares(dir string) bool {
+	resolved := realPath(dir)
+	return len(e.submounts) > 0 && !slices.ContainsFunc(e.submounts, func(point string) bool { return within(resolved, point) })
 }
 
 func (e *MissingDiskError) cause() string {

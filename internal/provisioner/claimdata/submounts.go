@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,13 +32,15 @@ func (g *Gate) checkSubmounts(path string) *MissingDiskError {
 	if err != nil {
 		return nil // Without a mount table, nothing is known to be missing.
 	}
+	var missing *MissingDiskError
 	for _, record := range records {
 		isMounted := slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return m.Mountpoint == record.Point })
 		if !isMounted && exists(record.Point) {
-			return &MissingDiskError{Mount: record}
+			missing = cmp.Or(missing, &MissingDiskError{Mount: record})
+			missing.submounts = append(missing.submounts, record.Point)
 		}
 	}
-	return nil
+	return missing
 }
 
 // acceptSubmounts replaces the records of the submounts of the volume at path by those that are mounted now.

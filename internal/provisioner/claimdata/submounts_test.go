@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -90,5 +91,29 @@ func TestMissingSubmount(t *testing.T) {
 			}
 			testkit.Must(t, gate.CheckHostDisk(dir))
 		})
+	}
+}
+
+func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	disk := testenv.LoopDevice(t, 64<<20)
+	disktest.Mkfs(t, "ext4", disk)
+	n := newTestNode(t)
+	n.cfg.WaitForSubmounts = true
+	gate, dir := New(n.cfg), n.path("media")
+	disktest.Mount(t, disk, dir+"/films", "ext4")
+	disktest.Mount(t, disk, dir+"/tv/usb", "ext4")
+	testkit.Must(t, gate.CheckHostDisk(dir))
+	disktest.Unmount(t, dir+"/films")
+	disktest.Unmount(t, dir+"/tv/usb")
+
+	missing, ok := errors.AsType[*MissingDiskError](gate.CheckHostDisk(dir))
+	if !ok {
+		t.Fatal("no disk is missing")
+	}
+	for part, want := range map[string]bool{"music": true, "tv": true, "films": false, "tv/usb/new": false} {
+		if got := missing.Spares(dir + "/" + part); got != want {
+			t.Errorf("%s is spared: got %t, want %t", part, got, want)
+		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // hostPathTimeout bounds the check of a hostPath, whose server may hang. It is longer than the wait for an automount.
 const hostPathTimeout = 15 * time.Second
 
-// CheckHostPath returns an error if a container must not start with a volume now, because that is a hostPath whose
+// CheckHostPath returns an error if a container must not start with a volume now, because that is a host's path whose
 // disk or device has gone. The pod's other containers are not affected. If standIn is not empty, the container mounts
 // that in place of the volume or its subPath.
 func (m *Manager) CheckHostPath(ctx context.Context, uid types.UID, volume, subPath string) (standIn string, err error) {

@@ -278,7 +278,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			if s.volume.ReadOnlyByPod {
 				now.source = s.volume.HostPath
 			}
-			if s.id.Kind == podvolumes.HostPath {
+			if s.id.Kind == podvolumes.HostPath || s.id.Kind == podvolumes.Local {
 				now.hostPath = s.volume
 			}
 			return now

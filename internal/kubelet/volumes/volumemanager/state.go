@@ -89,7 +89,7 @@ type volumeState struct {
 	pv       string              // name of its PersistentVolume, if any
 	inUse    v1.UniqueVolumeName // see podvolumes.Volume
 	group    *int64              // see podvolumes.Volume.ExtraGroup
-	hostPath *podvolumes.Volume  // the volume as it was set up, if it is a hostPath; see CheckHostPath
+	hostPath *podvolumes.Volume  // the volume as it was set up, if it is a hostPath or local; see CheckHostPath
 }
 
 // A phase is a state in the diagram of podState.

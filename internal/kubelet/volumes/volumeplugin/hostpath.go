@@ -29,13 +29,27 @@ const (
 	AwaitDevices
 )
 
-// CheckHostPath repeats the checks of a hostPath volume, or of a subPath of it, for a container that is about to
-// start. A disk or a device may have gone since SetUp, and the runtime creates a path that is missing. If standIn is
+// A partialError may concern only some disks inside a volume.
+type partialError interface {
+	error
+	// Spares reports whether a subPath at dir is not concerned.
+	Spares(dir string) bool
+}
+
+// CheckHostPath repeats the checks of a hostPath or local volume, or of a subPath of it, for a container that is about
+// to start. A disk or a device may have gone since SetUp, and the runtime creates a path that is missing. If standIn is
 // not empty, the container must mount that in place of a missing device. The call may be concurrent with all others.
 func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error) {
+	if v.Kind == podvolumes.Local {
+		return "", h.recheckLocal(ctx, v)
+	}
+
+	path := filepath.Join(v.HostPath, subPath)
 	// Only a standalone node has records of its disks.
 	if h.checkHostPath != nil {
-		if err := h.checkCurrent(ctx, v); err != nil {
+		err := h.checkCurrent(ctx, v)
+		partial, isPartial := errors.AsType[partialError](err)
+		if isSpared := isPartial && subPath != "" && partial.Spares(path); err != nil && !isSpared {
 			return "", err
 		}
 	}
@@ -43,7 +57,6 @@ func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath 
 		return "", err
 	}
 
-	path := filepath.Join(v.HostPath, subPath)
 	if !h.isMissingDevice(path) {
 		return "", nil
 	}

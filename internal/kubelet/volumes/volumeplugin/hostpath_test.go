@@ -35,6 +35,22 @@ func TestCheckHostPathRepeatsTheChecks(t *testing.T) {
 	}
 }
 
+// missingPart is the error for a missing disk inside a volume.
+type missingPart string
+
+func (p missingPart) Error() string          { return "no disk at " + string(p) }
+func (p missingPart) Spares(dir string) bool { return dir != string(p) }
+
+func TestSubPathWaitsOnlyForItsOwnDisk(t *testing.T) {
+	dir := t.TempDir()
+	h := New(Config{Dir: t.TempDir(), CheckHostPath: func(context.Context, string, bool) error { return missingPart(dir + "/usb") }})
+	for subPath, waits := range map[string]bool{"": true, "usb": true, "tv": false} {
+		if _, err := h.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathUnset), subPath); (err != nil) != waits {
+			t.Errorf("subPath %q: got %v, want to wait: %t", subPath, err, waits)
+		}
+	}
+}
+
 func TestMissingDevices(t *testing.T) {
 	for name, test := range map[string]struct {
 		policy        DevicePolicy

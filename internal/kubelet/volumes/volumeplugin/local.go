@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
@@ -84,6 +86,20 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	}
 	// After a restart, Found reads the volume's name from the marker, without needing the claim.
 	return writeMarker(h.layout.Ready(v.PodUID, v.ID), v.Name)
+}
+
+// recheckLocal checks the disk of a standalone node's local volume that its owner has written, for a container that
+// is about to start. A disk that was mounted after SetUp comes and goes in the pod's mount too. A pod's mount
+// that differs from the host's directory still has its disk, so it is not checked.
+func (h *Host) recheckLocal(ctx context.Context, v *podvolumes.Volume) error {
+	isOwners := v.PV != nil && v.PV.Annotations[storagehelpers.AnnDynamicallyProvisioned] == ""
+	if h.checkLocal == nil || !isOwners || v.Block {
+		return nil
+	}
+	if followsHost := checkSameDir(v.HostPath, h.layout.Volume(v.PodUID, v.ID)) == nil; !followsHost {
+		return nil
+	}
+	return h.checkCurrent(ctx, v)
 }
 
 // setLocalGroup applies the pod's fsGroup to a local volume before the pod can see it. As upstream, a

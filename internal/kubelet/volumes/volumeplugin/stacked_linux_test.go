@@ -1,11 +1,13 @@
 package volumeplugin
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -63,4 +65,23 @@ func TestLateMountOfHostRemains(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A local volume is checked before a container starts only while the pod's mount shows what the host has.
+func TestRecheckOfLocalVolume(t *testing.T) {
+	h, source := newHost(t), filepath.Join(t.TempDir(), "disk")
+	mountIn(t, source)
+	v := podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"}, Name: "data", PodUID: uid, HostPath: source, PV: &v1.PersistentVolume{}}
+	setUp(t, h, v)
+	errNoDisk := errors.New("no disk")
+	h.checkLocal = func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error { return errNoDisk }
+
+	if _, err := h.CheckHostPath(t.Context(), &v, ""); !errors.Is(err, errNoDisk) {
+		t.Errorf("the pod has the host's directory: got %v, want %v", err, errNoDisk)
+	}
+	testkit.Must(t, unix.Unmount(source, 0))
+	if _, err := h.CheckHostPath(t.Context(), &v, ""); err != nil {
+		t.Errorf("the pod has kept the disk: got %v", err)
+	}
+	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 }
