@@ -107,6 +107,13 @@ func TestRoundTripsAfterUpgrade(t *testing.T) {
 		h.down()
 		h.up()
 	})
+	h.roundTrip("the new program stops the old agent", func() {
+		h.stopAgent()
+		upReleased()
+		h.await()
+		h.down()
+		h.up()
+	})
 }
 
 // TestChartAnnotatesItsHostPaths backs up the hostPath of a chart that has no value for the annotations of its pod.

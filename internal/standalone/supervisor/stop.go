@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
@@ -33,14 +34,26 @@ func Stop(ctx context.Context, in *instance.Instance, step func(string)) (system
 }
 
 func stopWithUnit(ctx context.Context, in *instance.Instance, unit systemdunit.Unit, step func(string)) error {
-	err := stopNode(ctx, in, step)
-	if unit == "" || err != nil {
+	if err := stopNode(ctx, in, step); err != nil {
 		return err
+	}
+	if unit == "" {
+		return removeLeftoverMounts(ctx, in)
 	}
 	// A running agent stops its own unit. An agent that had crashed, or an agent of an earlier release, does
 	// not, and its successor may have started pods by now. The node is therefore stopped once more.
 	step("stopping " + string(unit))
 	if err := unit.Stop(ctx); err != nil {
+		return err
+	}
+	return stopNode(ctx, in, func(string) {})
+}
+
+// removeLeftoverMounts unmounts the volumes that an agent of 0.10.0 or earlier has left after stopping its pods. Through
+// such a mount, a move of the root directory would delete the volume's files.
+func removeLeftoverMounts(ctx context.Context, in *instance.Instance) error {
+	hasMounts, err := volumeplugin.HasPodMounts(in.KubeletDir())
+	if err != nil || !hasMounts {
 		return err
 	}
 	return stopNode(ctx, in, func(string) {})

@@ -41,29 +41,47 @@ func UnmountAll(ctx context.Context, dir string) error {
 	return nil
 }
 
-// unmountBelow unmounts everything below dir, and repeats, because an unmount can uncover another mount. It leaves a
-// whole filesystem on an entry of dir. Only the owner mounts that, such as a disk for the state of a driver.
-func unmountBelow(ctx context.Context, dir string) error {
+// HasPodMounts reports whether a volume or a subPath of a pod is mounted below a kubelet's root directory.
+func HasPodMounts(dir string) (bool, error) {
+	points, err := pointsBelow(withoutLinks(podvolumes.Layout(dir).Pods()))
+	return len(points) > 0, err
+}
+
+// withoutLinks returns dir as the mount table names it, or unchanged if it does not exist.
+func withoutLinks(dir string) string {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = resolved
+		return resolved
 	}
+	return dir
+}
+
+// pointsBelow returns the mount points below dir. It omits a whole filesystem on an entry of dir. Only the owner
+// mounts that, such as a disk for the state of a driver.
+func pointsBelow(dir string) ([]string, error) {
+	mounts, err := mounttable.Read(nil)
+	if err != nil {
+		return nil, err
+	}
+	var points []string
+	for _, m := range mounts {
+		isOfOwner := m.Root == "/" && filepath.Dir(m.Mountpoint) == dir
+		if strings.HasPrefix(m.Mountpoint, dir+"/") && !isOfOwner {
+			points = append(points, m.Mountpoint)
+		}
+	}
+	return points, nil
+}
+
+// unmountBelow unmounts the [pointsBelow] dir, and repeats, because an unmount can uncover another mount.
+func unmountBelow(ctx context.Context, dir string) error {
+	dir = withoutLinks(dir)
 
 	var before []string
 	var errs []error
 	for {
-		mounts, err := mounttable.Read(nil)
-		if err != nil {
+		points, err := pointsBelow(dir)
+		if err != nil || len(points) == 0 {
 			return err
-		}
-		var points []string
-		for _, m := range mounts {
-			isOfOwner := m.Root == "/" && filepath.Dir(m.Mountpoint) == dir
-			if strings.HasPrefix(m.Mountpoint, dir+"/") && !isOfOwner {
-				points = append(points, m.Mountpoint)
-			}
-		}
-		if len(points) == 0 {
-			return nil
 		}
 		if slices.Equal(points, before) {
 			return errors.Join(append(errs, fmt.Errorf("%s is still mounted", points[0]))...)
