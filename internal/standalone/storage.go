@@ -110,9 +110,7 @@ func (s *storage) checkHostPath(ctx context.Context, path string, isData bool) e
 		return err
 	}
 	if isData {
-		if err := s.gate.CheckHostDisk(path); err != nil {
-			return err
-		}
+		return s.gate.CheckHostData(path)
 	}
 	return s.gate.CheckHostPath(path)
 }

@@ -235,6 +235,47 @@ func TestDiskIsMountedLateAtSubPath(t *testing.T) {
 	n.holdfast("down")
 }
 
+// TestDiskIsMissingBesideSubPath unmounts a disk inside a hostPath volume, of which two pods mount different parts.
+func TestDiskIsMissingBesideSubPath(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	device, library := testenv.LoopDevice(t, 64<<20), t.TempDir()
+	disktest.Mkfs(t, "ext4", device)
+	disktest.Mount(t, device, library+"/photos", "ext4")
+	testkit.WriteFile(t, library+"/photos/2027/note", "precious")
+	n := newIsolatedHost(t).startNode(t)
+	for app, part := range map[string]string{"music": "music", "photos": "photos/2027"} {
+		mounts := "volumeMounts: [{name: data, mountPath: /data, subPath: " + part + "}]"
+		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
+	}
+	n.waitForApp("music")
+	n.waitForApp("photos")
+
+	disktest.Unmount(t, library+"/photos")
+	n.holdfast("restart")
+	for _, app := range []string{"photos", "music"} {
+		n.kubectl("delete", "pod", "--selector", "app="+app)
+	}
+	n.kubectl("rollout", "status", "deployment/music")
+	n.awaitProblem(health.VolumeDiskMissing, "")
+	n.eventually("that the pod of photos waits", func() error {
+		const message = "jsonpath={.items[*].status.containerStatuses[*].state.waiting.message}"
+		if got := n.kubectl("get", "pods", "--selector", "app=photos", "--output", message); !strings.Contains(got, "no disk is mounted") {
+			return fmt.Errorf("got %q", got)
+		}
+		return nil
+	})
+	if entries, err := os.ReadDir(library + "/photos"); err != nil || len(entries) > 0 {
+		t.Errorf("the bare mount point has %v, %v", entries, err)
+	}
+
+	disktest.Mount(t, device, library+"/photos", "ext4")
+	n.kubectl("rollout", "status", "deployment/photos")
+	n.wantOutput(n.kubectl("exec", "deployment/photos", "--", "/demo", "cat", "/data/note"), "precious")
+	n.awaitEnd(health.VolumeDiskMissing, "")
+	n.holdfast("down")
+}
+
 // appsNamedIn returns the Deployments of the default namespace whose pods a message names.
 func appsNamedIn(message string) (apps []string) {
 	for _, pod := range strings.Split(message, " default/")[1:] {

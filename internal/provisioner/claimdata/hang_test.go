@@ -39,7 +39,7 @@ func TestStartTouchesOnlyOwnVolumes(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		gate.TrashesIn(own.Path)
-		done <- errors.Join(gate.CheckHostDisk(own.Path), gate.CheckHostPath(own.Path), n.checkMount(gate, own))
+		done <- errors.Join(gate.CheckHostData(own.Path), gate.CheckHostPath(own.Path), n.checkMount(gate, own))
 	}()
 	testkit.Eventually(t, "the checks return", func() error {
 		select {

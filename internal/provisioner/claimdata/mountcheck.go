@@ -36,14 +36,26 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 	if err != nil {
 		return err
 	}
-	if v.Kind == Path {
-		if err := g.checkAutomount(ctx, v); err != nil {
-			return err
-		}
-		if err := g.checkDiskForPod(v, g.cfg.WaitForDisks); err != nil {
-			return err
-		}
+	if v.Kind != Path {
+		return g.checkFiles(ctx, v)
 	}
+	if err := g.checkAutomount(ctx, v); err != nil {
+		return err
+	}
+	return afterDisk(g.checkDiskForPod(v, g.cfg.WaitForDisks), func() error { return g.checkFiles(ctx, v) })
+}
+
+// afterDisk runs check unless errDisk says that the volume's own disk is unusable. The error of check comes before
+// one for missing submounts, because a subPath may be spared by the latter.
+func afterDisk(errDisk error, check func() error) error {
+	if missing, ok := errors.AsType[*MissingDiskError](errDisk); errDisk != nil && (!ok || !missing.IsPartial()) {
+		return errDisk
+	}
+	return cmp.Or(check(), errDisk)
+}
+
+// checkFiles is the part of [Gate.CheckMount] that follows the check of the disk.
+func (g *Gate) checkFiles(ctx context.Context, v *Volume) error {
 	if v.Kind == Directory {
 		if pool := g.poolOf(v); g.cfg.Owner.Check(pool) == nil {
 			if err := pool.FinishSwaps(); err != nil {
@@ -97,9 +109,10 @@ func (g *Gate) CheckHostPath(path string) error {
 	return nil
 }
 
-// CheckHostDisk returns an error if a pod must wait for the disk of its own hostPath volume.
-func (g *Gate) CheckHostDisk(path string) error {
-	return g.checkDiskForPod(HostDirectory(path), g.cfg.WaitForHostDisks)
+// CheckHostData is [Gate.CheckHostPath] for a volume with data, whose disks the pod must also wait for.
+func (g *Gate) CheckHostData(path string) error {
+	errDisk := g.checkDiskForPod(HostDirectory(path), g.cfg.WaitForHostDisks)
+	return afterDisk(errDisk, func() error { return g.CheckHostPath(path) })
 }
 
 // checkDiskForPod records which disk a volume is on, or that its disk is missing. A missing disk is an
@@ -127,10 +140,12 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(missing.Path), waits: wait}
 	found.point, _ = mountPointOf(found.resolved) // The check has just read the mount table.
 	g.setMissing(v.Claim, &found)
+	if !wait || missing.IsPartial() { // Containers may start.
+		g.noteBinding(v.Claim, path, showsSubmounts)
+	}
 	if wait {
 		return missing
 	}
-	g.noteBinding(v.Claim, path, showsSubmounts)
 	return nil
 }
 

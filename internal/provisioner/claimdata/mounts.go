@@ -52,10 +52,13 @@ type MissingDiskError struct {
 	submounts []string
 }
 
+// IsPartial reports whether only submounts are missing.
+func (e *MissingDiskError) IsPartial() bool { return len(e.submounts) > 0 }
+
 // Spares reports whether a directory inside the volume, without the mounts below it, is on none of the missing disks.
 func (e *MissingDiskError) Spares(dir string) bool {
 	resolved := realPath(dir)
-	return len(e.submounts) > 0 && !slices.ContainsFunc(e.submounts, func(point string) bool { return within(resolved, point) })
+	return e.IsPartial() && !slices.ContainsFunc(e.submounts, func(point string) bool { return within(resolved, point) })
 }
 
 func (e *MissingDiskError) cause() string {

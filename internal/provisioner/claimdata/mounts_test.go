@@ -118,7 +118,7 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			n.cfg.WaitForHostDisks = waits
 			gate, dir := New(n.cfg), n.path("disk/photos")
 			disktest.Tmpfs(t, n.path("disk"))
-			testkit.Must(t, gate.CheckHostDisk(dir))
+			testkit.Must(t, gate.CheckHostData(dir))
 			if volume, _ := gate.UnmountedDisk(dir); volume != "" {
 				t.Errorf("the disk of %s counts as unmounted", volume)
 			}
@@ -127,7 +127,7 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 				t.Errorf("unmounted: got the volume %q at %q", volume, point)
 			}
 
-			if err := gate.CheckHostDisk(dir); isMissingDisk(err) != waits {
+			if err := gate.CheckHostData(dir); isMissingDisk(err) != waits {
 				t.Errorf("got %v, want to wait: %t", err, waits)
 			}
 			switch got := gate.Problems(allUsed); {
@@ -140,7 +140,7 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			}
 
 			testkit.Must(t, gate.Takeover(dir))
-			testkit.Must(t, gate.CheckHostDisk(dir))
+			testkit.Must(t, gate.CheckHostData(dir))
 			if got := gate.Problems(allUsed); len(got) > 0 {
 				t.Errorf("after the takeover: got %v", got)
 			}
@@ -155,7 +155,7 @@ func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
 	n := newTestNode(t)
 	gate, dir := New(n.cfg), n.path("disk/photos")
 	files{}.write(t, dir)
-	testkit.Must(t, gate.CheckHostDisk(dir))
+	testkit.Must(t, gate.CheckHostData(dir))
 	startContainer(t, dir, "ro")
 	disktest.Tmpfs(t, n.path("disk"))
 

@@ -57,16 +57,16 @@ func TestMissingSubmount(t *testing.T) {
 			dir := n.path("media")
 			disktest.Mount(t, disk, dir+"/films", "ext4")
 			disktest.Mount(t, disk, dir+"/usb", "ext4")
-			testkit.Must(t, New(n.cfg).CheckHostDisk(dir))
+			testkit.Must(t, New(n.cfg).CheckHostData(dir))
 
 			disktest.Unmount(t, dir+"/usb")
 			testkit.Must(t, os.Remove(dir+"/usb"))
 			gate := New(n.cfg)
-			testkit.Must(t, gate.CheckHostDisk(dir))
+			testkit.Must(t, gate.CheckHostData(dir))
 
 			disktest.Unmount(t, dir+"/films")
 			for range 2 {
-				if err := gate.CheckHostDisk(dir); isMissingDisk(err) != test.waits {
+				if err := gate.CheckHostData(dir); isMissingDisk(err) != test.waits {
 					t.Errorf("got %v, want to wait: %t", err, test.waits)
 				}
 			}
@@ -89,7 +89,7 @@ func TestMissingSubmount(t *testing.T) {
 			if got := gate.Problems(allUsed); len(got) > 0 {
 				t.Errorf("after the repair: got %v", got)
 			}
-			testkit.Must(t, gate.CheckHostDisk(dir))
+			testkit.Must(t, gate.CheckHostData(dir))
 		})
 	}
 }
@@ -103,11 +103,11 @@ func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
 	gate, dir := New(n.cfg), n.path("media")
 	disktest.Mount(t, disk, dir+"/films", "ext4")
 	disktest.Mount(t, disk, dir+"/tv/usb", "ext4")
-	testkit.Must(t, gate.CheckHostDisk(dir))
+	testkit.Must(t, gate.CheckHostData(dir))
 	disktest.Unmount(t, dir+"/films")
 	disktest.Unmount(t, dir+"/tv/usb")
 
-	missing, ok := errors.AsType[*MissingDiskError](gate.CheckHostDisk(dir))
+	missing, ok := errors.AsType[*MissingDiskError](gate.CheckHostData(dir))
 	if !ok {
 		t.Fatal("no disk is missing")
 	}

@@ -81,6 +81,7 @@ type Volume struct {
 	HostPath     string          // HostPath, Local: the path on the host
 	HostPathType v1.HostPathType // HostPath
 	HostData     bool            // HostPath: the pod expects data there when it starts
+	BySubPath    bool            // HostPath: containers mount only subPaths of it
 	MountOptions []string        // Local, NFS and CSI PersistentVolumes
 	FSType       string          // Local device: the required filesystem; empty means the existing one, or ext4
 	NFSServer    string          // NFS: host name or IP address

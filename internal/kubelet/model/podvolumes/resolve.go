@@ -149,6 +149,7 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	}
 	// A pod that requests mount propagation expects a mount to appear later, or creates that mount itself.
 	out.HostData = hostvolume.ClassOf(source).IsData() && !propagated(r.pod, r.volume.Name)
+	out.BySubPath = bySubPath(r.pod, r.volume.Name)
 	out.FSGroup = nil
 	return r.confine(out), nil
 }
@@ -354,4 +355,20 @@ func propagated(pod *v1.Pod, volume string) bool {
 		}
 	}
 	return false
+}
+
+// bySubPath reports whether the containers of a pod mount a volume, and only through subPaths.
+func bySubPath(pod *v1.Pod, volume string) (isMounted bool) {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if m.Name != volume {
+				continue
+			}
+			if m.SubPath == "" && m.SubPathExpr == "" {
+				return false
+			}
+			isMounted = true
+		}
+	}
+	return isMounted
 }

@@ -32,8 +32,20 @@ const (
 // A partialError may concern only some disks inside a volume.
 type partialError interface {
 	error
+	// IsPartial reports whether the volume's own disk is there, and has passed all checks.
+	IsPartial() bool
 	// Spares reports whether a subPath at dir is not concerned.
 	Spares(dir string) bool
+}
+
+// checkForPod returns an error if a whole pod must wait for a hostPath. If the pod mounts only subPaths, a missing
+// disk inside the volume stops only the containers that use that disk, in [Host.CheckHostPath].
+func (h *Host) checkForPod(ctx context.Context, v *podvolumes.Volume) error {
+	err := h.checkCurrent(ctx, v)
+	if partial, ok := errors.AsType[partialError](err); ok && v.BySubPath && partial.IsPartial() {
+		return nil
+	}
+	return err
 }
 
 // CheckHostPath repeats the checks of a hostPath or local volume, or of a subPath of it, for a container that is about

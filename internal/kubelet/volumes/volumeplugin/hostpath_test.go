@@ -39,6 +39,7 @@ func TestCheckHostPathRepeatsTheChecks(t *testing.T) {
 type missingPart string
 
 func (p missingPart) Error() string          { return "no disk at " + string(p) }
+func (missingPart) IsPartial() bool          { return true }
 func (p missingPart) Spares(dir string) bool { return dir != string(p) }
 
 func TestSubPathWaitsOnlyForItsOwnDisk(t *testing.T) {
@@ -47,6 +48,13 @@ func TestSubPathWaitsOnlyForItsOwnDisk(t *testing.T) {
 	for subPath, waits := range map[string]bool{"": true, "usb": true, "tv": false} {
 		if _, err := h.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathUnset), subPath); (err != nil) != waits {
 			t.Errorf("subPath %q: got %v, want to wait: %t", subPath, err, waits)
+		}
+	}
+	for _, bySubPath := range []bool{false, true} {
+		v := hostPath(dir, v1.HostPathUnset)
+		v.BySubPath = bySubPath
+		if _, err := h.SetUp(t.Context(), v); (err == nil) != bySubPath {
+			t.Errorf("a pod that mounts only subPaths (%t) gets %v", bySubPath, err)
 		}
 	}
 }

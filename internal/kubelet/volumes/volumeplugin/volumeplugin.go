@@ -126,7 +126,7 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 			err = ensureShared(dir)
 		}
 	case podvolumes.HostPath:
-		if err = h.checkCurrent(ctx, v); err != nil {
+		if err = h.checkForPod(ctx, v); err != nil {
 			break
 		}
 		if v.PV != nil && len(v.PV.Spec.MountOptions) > 0 {
