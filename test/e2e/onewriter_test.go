@@ -302,10 +302,12 @@ func TestDiskIsReplaced(t *testing.T) {
 		testkit.Must(t, os.Mkdir(nested, 0o755))
 		mountDisk(nested, "nested")
 	}
+	testkit.Must(t, os.Symlink("usb/db", library+"/link"))
 	n := newIsolatedHost(t).startNode(t)
 	n.write("db.yaml", demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, hostData(point+"/db")))
 	for app, part := range map[string]string{
 		"player":  "subPath: usb",
+		"linked":  "subPath: link, readOnly: true",
 		"indexer": `subPathExpr: "$(DISK)", readOnly: true`,
 		"camera":  "subPath: card",
 		"viewer":  "subPath: card, readOnly: true",
@@ -313,7 +315,7 @@ func TestDiskIsReplaced(t *testing.T) {
 		mounts := "env: [{name: DISK, value: usb}], volumeMounts: [{name: data, mountPath: /data, " + part + "}]"
 		n.write(app+".yaml", demoWorkload("Deployment", app, "", demoImage, "serve", mounts, hostData(library)))
 	}
-	for _, app := range []string{"db", "player", "indexer", "camera", "viewer"} {
+	for _, app := range []string{"db", "player", "linked", "indexer", "camera", "viewer"} {
 		n.waitForApp(app)
 	}
 	// awaitReplaced waits until the reports of replaced disks name these applications' pods, and no other.
@@ -348,7 +350,8 @@ func TestDiskIsReplaced(t *testing.T) {
 	n.remove("viewer.yaml")
 	awaitReplaced("db")
 	n.holdfast("disks", "takeover", library)
-	awaitReplaced("db", "indexer", "player")
+	awaitReplaced("db", "indexer", "linked", "player")
+	n.remove("linked.yaml")
 	n.remove("indexer.yaml")
 	n.remove("player.yaml")
 	n.holdfast("restart")

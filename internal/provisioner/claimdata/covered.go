@@ -44,8 +44,8 @@ func (g *Gate) noteChecked(name string, b binding, state string) {
 }
 
 // OutdatedMounts reports the volumes whose disk has been mounted or replaced since their containers started. mountsOf
-// returns where running containers have a claim or a host directory. It touches no volume, and reads the containers'
-// mounts only after a start of a container, after a mount, and while the problem lasts.
+// returns where running containers have a claim or a host directory. It touches a volume only while a disk of it is
+// unmounted. It reads the containers' mounts only after a start of a container, after a mount, and while the problem lasts.
 func (g *Gate) OutdatedMounts(mountsOf func(name string) []diskprobe.VolumeMount) []health.Problem {
 	g.mu.Lock()
 	bindings := maps.Clone(g.bindings)
@@ -83,7 +83,13 @@ func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []dis
 	}
 	return slices.DeleteFunc(slices.Clone(given), func(v diskprobe.VolumeMount) bool {
 		return slices.ContainsFunc(records, func(m Mount) bool {
+			if !m.isBare(m.Point, backing.MountPointOf(m.Point)) {
+				return false
+			}
 			dir := filepath.Join(b.resolved, v.SubPath)
+			if v.SubPath != "" && backing.MountPointOf(dir) == backing.MountPointOf(b.resolved) {
+				dir = destination(dir) // A symlink may lead to the disk. Other mounts, which may hang, are not touched.
+			}
 			if v.IsPrefix && within(m.Point, dir) {
 				dir = m.Point // The container may be on any disk below.
 			}

@@ -48,6 +48,8 @@ import (
 	"sync"
 	"time"
 
+	securejoin "github.com/cyphar/filepath-securejoin"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -209,6 +211,14 @@ func realPath(path string) string {
 	}
 	if parent := filepath.Dir(path); parent != path {
 		return filepath.Join(realPath(parent), filepath.Base(path))
+	}
+	return path
+}
+
+// destination is like realPath, and also follows a symlink whose target is missing, as on a disk that is not mounted.
+func destination(path string) string {
+	if resolved, err := securejoin.SecureJoin("/", path); err == nil {
+		return resolved
 	}
 	return path
 }

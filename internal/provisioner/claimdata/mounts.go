@@ -57,7 +57,7 @@ func (e *MissingDiskError) IsPartial() bool { return len(e.submounts) > 0 }
 
 // Spares reports whether a directory inside the volume, without the mounts below it, is on none of the missing disks.
 func (e *MissingDiskError) Spares(dir string) bool {
-	resolved := realPath(dir)
+	resolved := destination(dir)
 	return e.IsPartial() && !slices.ContainsFunc(e.submounts, func(point string) bool { return within(resolved, point) })
 }
 

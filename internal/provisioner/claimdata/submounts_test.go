@@ -111,7 +111,8 @@ func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
 	if !ok {
 		t.Fatal("no disk is missing")
 	}
-	for part, want := range map[string]bool{"music": true, "tv": true, "films": false, "tv/usb/new": false} {
+	testkit.Must(t, os.Symlink("films/hd", dir+"/link"))
+	for part, want := range map[string]bool{"music": true, "tv": true, "films": false, "tv/usb/new": false, "link": false} {
 		if got := missing.Spares(dir + "/" + part); got != want {
 			t.Errorf("%s is spared: got %t, want %t", part, got, want)
 		}
