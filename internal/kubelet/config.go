@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
@@ -137,6 +138,8 @@ type Config struct {
 	StatusStartDelay time.Duration
 	// CheckLocalVolume, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocalVolume func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// DiskRecords is [volumeplugin.Config.DiskRecords]. Default: the records that a PersistentVolume names.
+	DiskRecords func(*v1.PersistentVolume) []localvolume.DiskRecord
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error

@@ -35,6 +35,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Dir:             e.Dir,
 		PrepareHostPath: e.PrepareHostPath,
 		CheckLocal:      e.CheckLocalVolume,
+		DiskRecords:     e.DiskRecords,
 		CheckHostPath:   e.CheckHostPath,
 		Devices:         e.MissingDevices,
 		Events:          e.events,

@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -33,6 +34,14 @@ func (p *Provisioner) CheckMount(pv *v1.PersistentVolume, claim *v1.PersistentVo
 		return err
 	}
 	return nil
+}
+
+// DiskRecords returns the records of all disks, for a standalone node's kubelet. It works before Run.
+func (p *Provisioner) DiskRecords() []localvolume.DiskRecord {
+	if p.reconciler == nil {
+		return nil
+	}
+	return p.reconciler.DiskRecords()
 }
 
 // CheckClaim returns an error if a pending claim must not get another volume, because data is

@@ -86,6 +86,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		AllowAPIReferences: true,
 		StatusStartDelay:   2 * time.Second, // The API server shares the CPU with the pods that start.
 		CheckLocalVolume:   storage.checkMount,
+		DiskRecords:        storage.diskRecords,
 		CheckHostPath:      storage.checkHostPath,
 		MissingDevices:     env.devicePolicy(),
 		AdmitPorts:         admitPorts,

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -102,6 +103,11 @@ func (s *storage) checkMount(ctx context.Context, pv *corev1.PersistentVolume, c
 		return err
 	}
 	return s.provisioner.CheckMount(pv, claim)
+}
+
+// diskRecords returns the records of all disks. The node's PersistentVolumes do not say where those are.
+func (s *storage) diskRecords(*corev1.PersistentVolume) []localvolume.DiskRecord {
+	return s.provisioner.DiskRecords()
 }
 
 // checkHostPath returns an error for a pod's own hostPath volume that the pod may not use now.

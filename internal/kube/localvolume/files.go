@@ -38,8 +38,8 @@ func CheckRecords(pv *v1.PersistentVolume) error {
 	case pv.Spec.Local == nil:
 	case pv.Annotations[annProvisionedBy] == wellknown.DirectoryProvisioner:
 		stale = isStaleDirectory(pv)
-	case filepath.IsAbs(pv.Annotations[AnnRecords]):
-		stale = isStaleDisk(pv, readDiskRecords(filepath.Join(pv.Annotations[AnnRecords], RecordsDir)))
+	default:
+		stale = isStaleDisk(pv, ReadDiskRecords(pv))
 	}
 	if stale {
 		return ErrStale
@@ -71,8 +71,12 @@ func isStaleDisk(pv *v1.PersistentVolume, records []DiskRecord) bool {
 	return slices.ContainsFunc(records, applies) && !slices.ContainsFunc(records, permits)
 }
 
-// readDiskRecords returns the readable records in dir.
-func readDiskRecords(dir string) (records []DiskRecord) {
+// ReadDiskRecords returns the readable records in the directory that pv names in [AnnRecords].
+func ReadDiskRecords(pv *v1.PersistentVolume) (records []DiskRecord) {
+	if !filepath.IsAbs(pv.Annotations[AnnRecords]) {
+		return nil
+	}
+	dir := filepath.Join(pv.Annotations[AnnRecords], RecordsDir)
 	files, _ := os.ReadDir(dir) // the provisioner reports what it cannot read
 	for _, file := range files {
 		if filepath.Ext(file.Name()) != ".json" {

@@ -47,3 +47,19 @@ func CheckFilesystem(pv *v1.PersistentVolume, recorded, found diskprobe.Identity
 		"only if you have erased or formatted the disk on purpose, annotate the PersistentVolume with %s=%s, and replace any pod that waits",
 		pv.Name, want, has, AnnFilesystemUUID, found.FilesystemUUID)
 }
+
+// CheckOwner returns an error if, by the records, the disk found at the path of pv has another claim's data.
+// It covers a PV that has no filesystem yet, of which [CheckFilesystem] can say nothing.
+func CheckOwner(pv *v1.PersistentVolume, found diskprobe.Identity, records []DiskRecord) (err error) {
+	for _, r := range records {
+		switch {
+		case !r.Identity.Resembles(found):
+		case r.Describes(pv) || r.ClaimUID != "" && r.ClaimUID == claimUID(pv):
+			return nil // Any other record is that of a clone.
+		case r.Phase == PhaseUsed && r.ClaimUID != "":
+			err = fmt.Errorf("the path of PersistentVolume %s leads to %s, which has another claim's data and was at %s: "+
+				"if disks have changed places, point each path at its own disk again", pv.Name, found.Describe(), r.Path)
+		}
+	}
+	return err
+}

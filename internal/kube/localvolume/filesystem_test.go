@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
@@ -63,5 +64,38 @@ func TestCheckFilesystemForNextClaim(t *testing.T) {
 	other := diskprobe.Identity{Kind: diskprobe.Block, Boot: "2", Sequence: "1", FilesystemUUID: "b"}
 	if err := CheckFilesystem(pv, recorded, other); err == nil {
 		t.Error("disks have changed places: got no error")
+	}
+}
+
+// A free disk and a bound one, both without serial numbers, may have changed places.
+func TestCheckOwner(t *testing.T) {
+	disk := func(boot, sequence, uuid string) diskprobe.Identity {
+		return diskprobe.Identity{Kind: diskprobe.Block, Boot: boot, Sequence: sequence, FilesystemUUID: uuid}
+	}
+	pv := &v1.PersistentVolume{}
+	pv.UID, pv.Spec.ClaimRef = "pv", &v1.ObjectReference{UID: "new"}
+	own := func(id diskprobe.Identity) DiskRecord { return DiskRecord{PVUID: "pv", Identity: id} }
+	used := func(claim types.UID, id diskprobe.Identity) DiskRecord {
+		return DiskRecord{Phase: PhaseUsed, ClaimUID: claim, Identity: id}
+	}
+	blank, other := own(disk("1", "1", "")), used("old", disk("1", "2", "a"))
+
+	for name, test := range map[string]struct {
+		found   diskprobe.Identity
+		records []DiskRecord
+		wantErr bool
+	}{
+		"at a reboot":                        {disk("2", "1", "a"), []DiskRecord{blank, other}, true},
+		"when they were attached again":      {disk("1", "3", "a"), []DiskRecord{blank, other}, true},
+		"its own disk, still blank":          {disk("2", "1", ""), []DiskRecord{blank, other}, false},
+		"formatted, and not yet recorded":    {disk("2", "1", "b"), []DiskRecord{blank, other}, false},
+		"recorded as exposed to some claim":  {disk("2", "1", ""), []DiskRecord{blank, used("", disk("2", "1", ""))}, false},
+		"a clone of the other claim's disk":  {disk("2", "1", "a"), []DiskRecord{other, own(disk("1", "1", "a"))}, false},
+		"its claim's disk, under an old PV":  {disk("2", "1", "a"), []DiskRecord{used("new", disk("1", "1", "a"))}, false},
+		"upstream's provisioner, no records": {disk("2", "1", "a"), nil, false},
+	} {
+		if err := CheckOwner(pv, test.found, test.records); (err != nil) != test.wantErr {
+			t.Errorf("%s: got %v, want an error: %v", name, err, test.wantErr)
+		}
 	}
 }

@@ -69,6 +69,13 @@ func (id Identity) Compare(now Identity) Match {
 	return id.compareMount(now)
 }
 
+// Resembles reports whether now is the recorded volume, or has its filesystem while nothing tells the two apart.
+// That permits no write, but is reason enough to withhold the volume from others.
+func (id Identity) Resembles(now Identity) bool {
+	match := id.Compare(now)
+	return match == Same || match == Unknown && agree(id.FilesystemUUID, now.FilesystemUUID) && !conflict(id.Serial, now.Serial)
+}
+
 func (id Identity) compareDevice(now Identity) Match {
 	// Tenants and cleaners change the filesystem UUID, so it can support a match but never refute
 	// one. UUIDs are also copied when a disk is cloned.

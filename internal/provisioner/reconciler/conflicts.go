@@ -82,7 +82,7 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
 			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
 		}
-		return rec.Path != f.Path && rec.PV != "" && isVolume(rec, &f.Entry)
+		return rec.Path != f.Path && rec.PV != "" && (isVolume(rec, &f.Entry) || f.PV == nil && hasMovedTo(scan, rec, &f.Entry))
 	}
 	for _, rec := range r.cfg.Ledger.Select(mayConflict) {
 		addPath(rec.Path)
@@ -231,6 +231,12 @@ func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) erro
 		}
 	}
 	return r.recordUse(f, f.Record.Retain)
+}
+
+// hasMovedTo reports whether entry resembles the volume of rec, while the entry at the recorded path does not.
+func hasMovedTo(scan *volumecache.Scan, rec *lifecycle.Record, entry *diskprobe.Entry) bool {
+	atRecordedPath := scan.Entries[rec.Path]
+	return rec.Identity.Resembles(entry.Identity) && (atRecordedPath == nil || !rec.Identity.Resembles(atRecordedPath.Identity))
 }
 
 // recordUse records that f.Entry may contain a claim's data. It adds a record, because another

@@ -1,6 +1,7 @@
 package reconciler
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"syscall"
@@ -10,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -69,6 +71,40 @@ func TestLinksSwappedUnderABoundVolume(t *testing.T) {
 	n.awaitWithheld("spare", lifecycle.StateHeld, "a claim's data")
 	n.wipe("spare")
 	wantSecret(t, own, true)
+}
+
+// Two disks without serial numbers are attached again, each in the other's place.
+func TestMovedDiskOfAClaimIsNotWiped(t *testing.T) {
+	n := newTestNode(t)
+	own, spare := disktest.Loop(t, deviceSize), disktest.Loop(t, deviceSize)
+	attach := func(d *disktest.Device, entry string) {
+		// A loop device has no serial number once the name of its file is gone.
+		file := d.Backing
+		d.Backing += ".gone"
+		testkit.Must(t, os.Link(file, d.Backing))
+		d.Reattach()
+		testkit.Must(t, os.Remove(d.Backing))
+		d.Backing = file
+		n.link(d.Path, entry)
+	}
+	attach(own, "bound")
+	attach(spare, "spare")
+	n.awaitOffer("spare")
+	bound := n.edit(n.awaitOffer("bound"), bind)
+	n.awaitState("bound", lifecycle.StateBound, "")
+	disktest.Mkfs(t, "ext4", own.Path)
+	n.await("the filesystem is recorded", func() error {
+		if n.pv("bound").Annotations[localvolume.AnnFilesystemUUID] == "" {
+			return errors.New("the PV has no UUID")
+		}
+		return nil
+	})
+
+	n.stop()
+	attach(own, "spare")
+	attach(spare, "bound")
+	n.awaitState("spare", lifecycle.StateInUse, bound.Name)
+	n.wantWipeRejected("spare")
 }
 
 // releaseReplaced releases the PV of the entry "a", whose volume was replaced, and lets the grace period pass.

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -32,6 +33,14 @@ func (r *Reconciler) CheckMount(pv *v1.PersistentVolume) error {
 		return err
 	}
 	return nil
+}
+
+// DiskRecords returns whose data each recorded volume contains. It works before Run.
+func (r *Reconciler) DiskRecords() (records []localvolume.DiskRecord) {
+	for _, rec := range r.cfg.Ledger.Select(func(*lifecycle.Record) bool { return true }) {
+		records = append(records, rec.Ownership())
+	}
+	return records
 }
 
 // Reserved returns the path of a disk whose data a pending claim is entitled to, or "". It triggers a

@@ -48,8 +48,8 @@ func (h *Host) checkCurrent(ctx context.Context, v *podvolumes.Volume) (err erro
 
 // checkIdentity fails if path is provably not the disk that a local PersistentVolume was created
 // for: the pod would see another workload's data, or fill the filesystem under a missing mount. It also
-// fails for a device that no longer has the claim's filesystem. Without any evidence it succeeds, since the
-// upstream kubelet does not check at all.
+// fails for a device that no longer has the claim's filesystem, or has another claim's. Without any evidence it
+// succeeds, since the upstream kubelet does not check at all.
 func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path string) error {
 	want, ok := recordedIdentity(v)
 	if !ok {
@@ -57,13 +57,18 @@ func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path str
 	}
 	var found string
 	inspected := h.disks.Inspect(ctx, path)
-	switch {
+	switch match := want.Compare(inspected.Identity); {
 	case errors.Is(inspected.Err, diskprobe.ErrTimeout), ctx.Err() != nil:
 		return errors.Join(inspected.Err, ctx.Err())
 	case errors.Is(inspected.Err, diskprobe.ErrNotMountPoint):
 		found = "a directory with nothing mounted on it"
-	case want.Compare(inspected.Identity) != diskprobe.Different:
+	case match == diskprobe.Same:
 		return localvolume.CheckFilesystem(v.PV, want, inspected.Identity)
+	case match == diskprobe.Unknown:
+		if err := localvolume.CheckFilesystem(v.PV, want, inspected.Identity); err != nil {
+			return err
+		}
+		return localvolume.CheckOwner(v.PV, inspected.Identity, h.diskRecords(v.PV))
 	case want.Volatile && inspected.Identity.Volatile: // a volatile identity changes on every boot
 		return nil
 	default:

@@ -83,6 +83,25 @@ func TestWrongDiskIsRejected(t *testing.T) {
 			testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))
 		}
 	})
+	t.Run("another claim's filesystem", func(t *testing.T) {
+		device, h, records := disktest.Loop(t, 16<<20), newHost(t), t.TempDir()
+		disktest.Mkfs(t, "ext4", device.Path)
+		// In an earlier boot, neither disk had a serial number, and that of this PV was blank.
+		blank := diskprobe.Identity{Kind: diskprobe.Block, Boot: "earlier"}
+		used := blank
+		used.FilesystemUUID = diskprobe.New().Inspect(t.Context(), device.Path).Identity.FilesystemUUID
+		testkit.WriteFile(t, records+"/"+localvolume.RecordsDir+"/a.json",
+			fmt.Sprintf(`{"version": 1, "phase": "Used", "claimUID": "other", "pvUID": "other", "identity": %s}`, used))
+
+		for _, v := range []podvolumes.Volume{volume(podvolumes.Local), raw("pv-1", device.Path)} {
+			v = provisioned(t, v, device.Path)
+			v.PV.Annotations = map[string]string{diskprobe.Annotation: blank.String(), localvolume.AnnRecords: records}
+			v.PV.Spec.Local = &v1.LocalVolumeSource{Path: device.Path}
+			if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), "another claim's data") {
+				t.Errorf("raw: %t: got %v, want an error that names the data", v.Block, err)
+			}
+		}
+	})
 	t.Run("raw device", func(t *testing.T) {
 		interrupted, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
 		disktest.Link(t, interrupted.Path, link)

@@ -34,6 +34,7 @@ import (
 	"k8s.io/mount-utils"
 	"k8s.io/utils/lru"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -52,6 +53,9 @@ type Config struct {
 	PrepareHostPath func(path string)
 	// CheckLocal, if not nil, returns an error for a local or hostPath PersistentVolume that no pod may use.
 	CheckLocal func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error
+	// DiskRecords returns the provisioner's records of the disks among which a local PersistentVolume's disk is.
+	// Default: [localvolume.ReadDiskRecords].
+	DiskRecords func(*v1.PersistentVolume) []localvolume.DiskRecord
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error
@@ -86,6 +90,7 @@ type Host struct {
 	devices     DevicePolicy
 	seenDevices sync.Map // has the paths of the hostPath devices that have existed; see isMissingDevice
 	disks       *diskprobe.Inventory
+	diskRecords func(*v1.PersistentVolume) []localvolume.DiskRecord
 	schedule    WalkScheduler // may be nil
 
 	prepareHostPath func(path string)                                                            // may be nil
@@ -101,9 +106,12 @@ func New(cfg Config) *Host {
 	if cfg.Events == nil {
 		cfg.Events = nopRecorder{}
 	}
+	if cfg.DiskRecords == nil {
+		cfg.DiskRecords = localvolume.ReadDiskRecords
+	}
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
-		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath,
+		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath, diskRecords: cfg.DiskRecords,
 		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk, devices: cfg.Devices,
 	}
 }
