@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
@@ -78,8 +80,8 @@ func (s *volumeView) lackedNames(ctx context.Context, l poddata.Location, names 
 
 // nestedDir returns the name of the old directory of a loss if the new volume contains that and nothing else, or "".
 //
-// It returns "" for a return to a good revision, which may have had its files in such a subdirectory, and for a switch
-// to the directory's parent, which has moved nothing.
+// It returns "" where the program may look in that subdirectory: at a return to a good revision, and if the
+// application names it, as in PGDATA. It also does so for a switch to the directory's parent, which has moved nothing.
 func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 	source, target := s.dirs.Resolve(l.source()), s.dirs.Resolve(l.target())
 	dir, isOnHost := source.HostPath()
@@ -88,7 +90,7 @@ func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 	}
 	name := path.Base(dir)
 	nested := target.Join(name)
-	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir {
+	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir || e.mentions(path.Join(l.path, name)) {
 		return ""
 	}
 
@@ -105,6 +107,11 @@ func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 		return ""
 	}
 	return name
+}
+
+// mentions reports whether an edited application has a text anywhere, such as in a variable or a ConfigMap.
+func (e change) mentions(text string) bool {
+	return slices.ContainsFunc(e.After, func(d manifest.Document) bool { return bytes.Contains(d.Written, []byte(text)) })
 }
 
 // lackedName returns a name that the old volume of a move had and that the new one does not have, or "". While the old

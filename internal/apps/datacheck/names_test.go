@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -62,6 +63,31 @@ func TestTopLevelNames(t *testing.T) {
 			}
 			if !strings.Contains(got, tc.want) || (got == silent) != (tc.want == silent) {
 				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+// The owner moves the directory into another, and tells the program so: in the same edit, or after that was held.
+func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
+	moved := runs("app", "app", "/data=host:new")
+	for name, edit := range map[string]string{
+		"a variable":  strings.Replace(moved, "name: c,", "name: c, env: [{name: PGDATA, value: /data/old}],", 1),
+		"an argument": strings.Replace(moved, "name: c,", "name: c, args: [--dir=/data/old/],", 1),
+		"a ConfigMap": moved + "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {conf: dir /data/old}}",
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data=host:old"))
+			h := History{Table: stored(t, datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...)))}
+			n.shell("mkdir new; mv old new")
+			held := n.check(h, moved)
+			if len(held.Problems) == 0 {
+				t.Fatal("the move alone is not held")
+			}
+			for _, h.Awaited = range [][]poddata.Location{nil, held.Awaited} {
+				if found := n.check(h, edit); len(found.Problems) > 0 {
+					t.Errorf("awaiting %v: got %s", h.Awaited, found.Problems[0].Message)
+				}
 			}
 		})
 	}
