@@ -1,7 +1,6 @@
 package datacheck
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -12,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
@@ -90,7 +88,10 @@ func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 	}
 	name := path.Base(dir)
 	nested := target.Join(name)
-	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir || e.mentions(path.Join(l.path, name)) {
+	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir {
+		return ""
+	}
+	if len(e.namedSubdirs(l.path, name)) > 0 {
 		return ""
 	}
 
@@ -109,13 +110,9 @@ func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 	return name
 }
 
-// mentions reports whether an edited application has a text anywhere, such as in a variable or a ConfigMap.
-func (e change) mentions(text string) bool {
-	return slices.ContainsFunc(e.After, func(d manifest.Document) bool { return bytes.Contains(d.Written, []byte(text)) })
-}
-
-// lackedName returns a name that the old volume of a move had and that the new one does not have, or "". While the old
-// volume has its files, the owner may have left some out of a copy, so all of them must be missing.
+// lackedName returns a name that the old volume of a move had and that the new one does not have, or "". The name may
+// also be in a subdirectory that the application names. While the old volume has its files, the owner may have left some
+// out of a copy, so all of them must be missing.
 func (s *volumeView) lackedName(ctx context.Context, e change, m move) string {
 	l, ok := m.continued()
 	if !ok || e.WithoutData || e.mayCopy(l) {
@@ -123,6 +120,11 @@ func (s *volumeView) lackedName(ctx context.Context, e change, m move) string {
 	}
 	former := s.formerNames(ctx, e.Table, l.source())
 	lacked := s.lackedNames(ctx, l.target(), former)
+	for _, name := range e.namedSubdirs(l.path, s.topNames(ctx, l.target())...) {
+		if dir := l.target().Join(name); s.inspect(ctx, dir) == filledDir {
+			lacked = s.lackedNames(ctx, dir, lacked)
+		}
+	}
 	if len(lacked) == 0 || (len(lacked) < len(former) && !s.inspect(ctx, l.source()).isEmpty()) {
 		return ""
 	}

@@ -70,23 +70,53 @@ func TestTopLevelNames(t *testing.T) {
 
 // The owner moves the directory into another, and tells the program so: in the same edit, or after that was held.
 func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
-	moved := runs("app", "app", "/data=host:new")
-	for name, edit := range map[string]string{
-		"a variable":  strings.Replace(moved, "name: c,", "name: c, env: [{name: PGDATA, value: /data/old}],", 1),
-		"an argument": strings.Replace(moved, "name: c,", "name: c, args: [--dir=/data/old/],", 1),
-		"a ConfigMap": moved + "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {conf: dir /data/old}}",
+	const held, warned, silent = "held", "warned", "silent"
+	for name, tc := range map[string]struct {
+		// before and after are fields of the container, and object is added by the edit.
+		before, after, object string
+		// The script moves the files to a subdirectory of volume. By default, that is new/old.
+		script, volume string
+		want           string
+	}{
+		"a variable":             {after: "env: [{name: PGDATA, value: /data/old}],", want: silent},
+		"an argument":            {after: "args: [--dir=/data/old/],", want: silent},
+		"a relative path":        {after: "workingDir: /data, args: [--dir=./old],", want: silent},
+		"a reference":            {after: `env: [{name: BASE, value: /data}, {name: DIR, value: "$(BASE)/old"}],`, want: silent},
+		"the working directory":  {after: "workingDir: /data/old,", want: silent},
+		"in an earlier edit":     {before: "args: [/data/old],", after: "args: [/data/old],", want: silent},
+		"the name a second time": {before: "args: [--user, old],", after: "args: [--user, old, --dir, old],", want: silent},
+		"a ConfigMap":            {object: `{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {conf: "dir:\n/data/old"}}`, want: silent},
+		"a Secret":               {object: "{apiVersion: v1, kind: Secret, metadata: {name: settings}, data: {DIR: L2RhdGEvb2xk}}", want: silent},
+		"under another name":     {script: "mkdir new; mv old new/db", after: "args: [/data/db],", want: silent},
+
+		"not at all":             {want: held},
+		"a longer name":          {after: "args: [/data/older, /data/old-backup, /srv/data/old.d],", want: held},
+		"a user of that name":    {before: "args: [--user=old],", after: "args: [--user=old],", want: held},
+		"only the volume's path": {script: "mkdir -p disk/old; mv old disk/old", volume: "disk/old", want: held},
+		"another subdirectory":   {script: "mkdir -p new/db; touch new/db/other; mv old new", after: "args: [/data/db],", want: warned},
+		"a file":                 {script: "mkdir new; touch new/db; mv old new", after: "args: [/data/db],", want: warned},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := newDataNode(t, runs("app", "app", "/data=host:old"))
-			h := History{Table: stored(t, datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...)))}
-			n.shell("mkdir new; mv old new")
-			held := n.check(h, moved)
-			if len(held.Problems) == 0 {
-				t.Fatal("the move alone is not held")
+			app := func(volume, fields string) string {
+				return strings.Replace(runs("app", "app", "/data=host:"+volume), "name: c,", "name: c, "+fields, 1)
 			}
-			for _, h.Awaited = range [][]poddata.Location{nil, held.Awaited} {
-				if found := n.check(h, edit); len(found.Problems) > 0 {
-					t.Errorf("awaiting %v: got %s", h.Awaited, found.Problems[0].Message)
+			n := newDataNode(t, app("old", tc.before))
+			h := History{Table: stored(t, datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...)))}
+			n.shell(cmp.Or(tc.script, "mkdir new; mv old new"))
+			volume := cmp.Or(tc.volume, "new")
+
+			for _, h.Awaited = range [][]poddata.Location{nil, n.check(h, app(volume, "")).Awaited} {
+				found := n.check(h, app(volume, tc.after)+tc.object)
+				left, err := n.checker.Review(t.Context(), found.LeftBehind)
+				testkit.Must(t, err)
+				got := silent
+				if len(found.Problems) > 0 {
+					got = held
+				} else if len(left) > 0 && !left[0].Quiet {
+					got = warned
+				}
+				if got != tc.want {
+					t.Errorf("awaiting %v: got %s, want %s", h.Awaited, got, tc.want)
 				}
 			}
 		})
