@@ -5,12 +5,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
-
-// provisionedBy is the annotation of a PersistentVolume that a provisioner has created.
-const provisionedBy = "pv.kubernetes.io/provisioned-by"
 
 // Stats returns a current collection of stats, or nil before the first. It must not be modified.
 func (k *Kubelet) Stats(ctx context.Context) *stats.Collection { return k.analyzer.stats.Latest(ctx) }
@@ -27,7 +25,7 @@ func (g *objectGroup) provisionedSize(namespace, name string) int64 {
 		return 0
 	}
 	isLocal := pv.Spec.Local != nil || pv.Spec.HostPath != nil
-	if !isLocal || pv.Annotations[provisionedBy] == "" {
+	if !isLocal || pv.Annotations[wellknown.AnnProvisionedBy] == "" {
 		return 0
 	}
 	return pv.Spec.Capacity.Storage().Value()

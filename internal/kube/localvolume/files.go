@@ -36,7 +36,7 @@ func CheckRecords(pv *v1.PersistentVolume) error {
 	var stale bool
 	switch {
 	case pv.Spec.Local == nil:
-	case pv.Annotations[annProvisionedBy] == wellknown.DirectoryProvisioner:
+	case pv.Annotations[wellknown.AnnProvisionedBy] == wellknown.DirectoryProvisioner:
 		stale = isStaleDirectory(pv)
 	default:
 		stale = isStaleDisk(pv, ReadDiskRecords(pv))

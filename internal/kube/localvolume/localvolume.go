@@ -24,7 +24,6 @@ const (
 	// it to accept another filesystem.
 	AnnFilesystemUUID = "holdfast.dev/filesystem-uuid"
 
-	annProvisionedBy     = "pv.kubernetes.io/provisioned-by"
 	annBoundByController = "pv.kubernetes.io/bound-by-controller"
 )
 

@@ -9,3 +9,7 @@ const DirectoryProvisioner = "directory.holdfast.dev"
 
 // ManifestLabel marks the objects that a standalone node has applied from its manifests.
 const ManifestLabel = "holdfast.dev/manifest"
+
+// AnnProvisionedBy is Kubernetes' annotation that names the provisioner of a PersistentVolume. The package that
+// declares it upstream would link every API group into the kubelet.
+const AnnProvisionedBy = "pv.kubernetes.io/provisioned-by"

@@ -32,7 +32,7 @@ import (
 const (
 	// AnnProvisionedBy names the provisioner. It also prevents the controller manager from failing
 	// a released PV because no plugin can delete it.
-	AnnProvisionedBy = "pv.kubernetes.io/provisioned-by"
+	AnnProvisionedBy = wellknown.AnnProvisionedBy
 	// AnnAlphaAffinity is the node affinity as Kubernetes 1.9 read it.
 	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
 	// AnnIdentity is the volume's [diskprobe.Identity].

@@ -29,14 +29,11 @@ func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
 	}
 }
 
-// provisionedBy is the annotation that names the provisioner of a PersistentVolume.
-const provisionedBy = "pv.kubernetes.io/provisioned-by"
-
 // wasEnlarged reports whether an administrator has enlarged a local PersistentVolume. A cluster has no resizer
 // for such volumes, so nothing marks the claim. Directory volumes are left to their provisioner.
 func wasEnlarged(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) bool {
 	hasResizer := claim.Status.AllocatedResourceStatuses[v1.ResourceStorage] != "" ||
-		pv.Annotations[provisionedBy] == wellknown.DirectoryProvisioner
+		pv.Annotations[wellknown.AnnProvisionedBy] == wellknown.DirectoryProvisioner
 	return !hasResizer && exceedsClaim(claim, pv)
 }
 

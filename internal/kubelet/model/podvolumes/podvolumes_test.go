@@ -274,7 +274,7 @@ func TestResolveDisk(t *testing.T) {
 		{"local", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(nil)}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"ReadOnlyMany is writable", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany} })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"ReadOnlyMany disk of the provisioner", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
-			p.Annotations = map[string]string{provisionedBy: wellknown.DiskProvisionerPrefix + "node"}
+			p.Annotations = map[string]string{wellknown.AnnProvisionedBy: wellknown.DiskProvisionerPrefix + "node"}
 			p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadOnlyMany}
 		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", ReadOnly: true}, ""},
 		{"nfs that is read-only by its PersistentVolume", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
@@ -305,7 +305,7 @@ func TestResolveDisk(t *testing.T) {
 		}), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30}, ""},
 		{"grown, without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("1Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30, GrowthOptional: true}, ""},
 		{"grown by the provisioner of directories", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn("")), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
-			p.Annotations = map[string]string{provisionedBy: wellknown.DirectoryProvisioner}
+			p.Annotations = map[string]string{wellknown.AnnProvisionedBy: wellknown.DirectoryProvisioner}
 			p.Spec.Capacity = storage("2Gi")
 		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"grown CSI volume without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn("")), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {

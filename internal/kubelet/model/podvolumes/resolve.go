@@ -281,7 +281,7 @@ func ForcesReadOnly(pv *v1.PersistentVolume) bool {
 	if pv.Spec.NFS != nil {
 		return pv.Spec.NFS.ReadOnly
 	}
-	isDiscovered := strings.HasPrefix(pv.Annotations[provisionedBy], wellknown.DiskProvisionerPrefix)
+	isDiscovered := strings.HasPrefix(pv.Annotations[wellknown.AnnProvisionedBy], wellknown.DiskProvisionerPrefix)
 	return isDiscovered && IsForReaders(pv)
 }
 

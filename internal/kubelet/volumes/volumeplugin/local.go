@@ -9,8 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	storagehelpers "k8s.io/component-helpers/storage/volume"
-
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
@@ -92,7 +91,7 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 // is about to start. A disk that was mounted after SetUp comes and goes in the pod's mount too. A pod's mount
 // that differs from the host's directory still has its disk, so it is not checked.
 func (h *Host) recheckLocal(ctx context.Context, v *podvolumes.Volume) error {
-	isOwners := v.PV != nil && v.PV.Annotations[storagehelpers.AnnDynamicallyProvisioned] == ""
+	isOwners := v.PV != nil && v.PV.Annotations[wellknown.AnnProvisionedBy] == ""
 	if h.checkLocal == nil || !isOwners || v.Block {
 		return nil
 	}
