@@ -91,16 +91,18 @@ func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
 	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir {
 		return ""
 	}
-	if len(e.namedSubdirs(l.path, name)) > 0 {
+	former := s.formerNames(ctx, e.Table, l.source())
+	if len(e.namedSubdirs(l.path, []string{name}, former)) > 0 {
 		return ""
 	}
 
 	var isOldDir bool
-	switch former := s.formerNames(ctx, e.Table, l.source()); {
+	switch {
 	case len(former) == 0:
 		isOldDir = s.inspect(ctx, l.source()) == absent
 	case slices.Equal(former, []string{name}):
-		isOldDir = false // The old directory had just such a subdirectory itself.
+		// The old directory had just such a subdirectory itself, so a slip shows one level further down.
+		isOldDir = slices.Equal(s.topNames(ctx, nested), former)
 	default:
 		isOldDir = len(s.lackedNames(ctx, nested, former)) < len(former)
 	}
@@ -120,7 +122,7 @@ func (s *volumeView) lackedName(ctx context.Context, e change, m move) string {
 	}
 	former := s.formerNames(ctx, e.Table, l.source())
 	lacked := s.lackedNames(ctx, l.target(), former)
-	for _, name := range e.namedSubdirs(l.path, s.topNames(ctx, l.target())...) {
+	for _, name := range e.namedSubdirs(l.path, s.topNames(ctx, l.target()), former) {
 		if dir := l.target().Join(name); s.inspect(ctx, dir) == filledDir {
 			lacked = s.lackedNames(ctx, dir, lacked)
 		}

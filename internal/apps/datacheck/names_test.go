@@ -74,9 +74,9 @@ func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// before and after are fields of the container, and object is added by the edit.
 		before, after, object string
-		// The script moves the files to a subdirectory of volume. By default, that is new/old.
-		script, volume string
-		want           string
+		// setUp runs before the stop. script moves the files to a subdirectory of volume, by default to new/old.
+		setUp, script, volume string
+		want                  string
 	}{
 		"a variable":             {after: "env: [{name: PGDATA, value: /data/old}],", want: silent},
 		"an argument":            {after: "args: [--dir=/data/old/],", want: silent},
@@ -93,6 +93,8 @@ func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
 		"a longer name":          {after: "args: [/data/older, /data/old-backup, /srv/data/old.d],", want: held},
 		"a user of that name":    {before: "args: [--user=old],", after: "args: [--user=old],", want: held},
 		"only the volume's path": {script: "mkdir -p disk/old; mv old disk/old", volume: "disk/old", want: held},
+		"its own subdirectory":   {setUp: "mkdir old/old", before: "args: [/data/old],", after: "args: [/data/old],", want: held},
+		"its only subdirectory":  {setUp: "mkdir old/old; mv old/table old/old", before: "args: [/data/old],", after: "args: [/data/old],", want: held},
 		"another subdirectory":   {script: "mkdir -p new/db; touch new/db/other; mv old new", after: "args: [/data/db],", want: warned},
 		"a file":                 {script: "mkdir new; touch new/db; mv old new", after: "args: [/data/db],", want: warned},
 	} {
@@ -101,6 +103,7 @@ func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
 				return strings.Replace(runs("app", "app", "/data=host:"+volume), "name: c,", "name: c, "+fields, 1)
 			}
 			n := newDataNode(t, app("old", tc.before))
+			n.shell(tc.setUp)
 			h := History{Table: stored(t, datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...)))}
 			n.shell(cmp.Or(tc.script, "mkdir new; mv old new"))
 			volume := cmp.Or(tc.volume, "new")

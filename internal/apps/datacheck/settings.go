@@ -2,6 +2,7 @@ package datacheck
 
 import (
 	"path"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -65,12 +66,13 @@ func isInName(r rune) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("._-", r)
 }
 
-// namedSubdirs returns those subdirectories of a path in a container that the edit tells the application of. The
-// settings have the whole path, as in PGDATA=/data/db, or the edit adds the name to them, as in --dir=./db. A name that
-// they had before says nothing: a database's user is often named like its directory.
-func (e change) namedSubdirs(dir string, names ...string) []string {
+// namedSubdirs returns those names in dir, a directory of a container, that the application is told of. Either the edit
+// adds the name to the settings, as in --dir=./db, or they have the whole path of a name that is not among the former
+// ones. Other mentions say nothing: a database's user is often named like its directory.
+func (e change) namedSubdirs(dir string, names, former []string) []string {
 	before, after := settingsOf(e.Before), settingsOf(e.After)
 	return filter(names, func(name string) bool {
-		return after.count(path.Join(dir, name)) > 0 || after.count(name) > before.count(name)
+		hasPath := after.count(path.Join(dir, name)) > 0 && !slices.Contains(former, name)
+		return hasPath || after.count(name) > before.count(name)
 	})
 }
