@@ -75,10 +75,19 @@ func testEntryLimit(t *testing.T, s *Server) {
 	if _, err := deployments.Patch(ctx, "owners", types.MergePatchType, label, metav1.PatchOptions{}); err != nil {
 		t.Errorf("an edit of the owner's object: %v", err)
 	}
-	if _, err := deployments.Patch(ctx, "largest", types.MergePatchType, label, metav1.PatchOptions{}); !apierrors.IsForbidden(err) {
+	testkit.Must(t, deployments.Delete(ctx, "owners", metav1.DeleteOptions{}))
+
+	// A Deployment would not stay at the limit, because its controller adds an annotation and conditions.
+	full := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "full"}}
+	for i := range maxEntries {
+		metav1.SetMetaDataLabel(&full.ObjectMeta, fmt.Sprint(i), "")
+	}
+	configMaps := limited.CoreV1().ConfigMaps(namespace)
+	_, err = configMaps.Create(ctx, full, metav1.CreateOptions{})
+	testkit.Must(t, err)
+	if _, err := configMaps.Patch(ctx, full.Name, types.MergePatchType, label, metav1.PatchOptions{}); !apierrors.IsForbidden(err) {
 		t.Errorf("an edit that passes the limit: got %v, want it forbidden", err)
 	}
-	testkit.Must(t, deployments.Delete(ctx, "owners", metav1.DeleteOptions{}))
 
 	t.Run("a cloud's address list", func(t *testing.T) { testAddressListIsAccepted(t, limited, namespace) })
 	t.Run("data paths", func(t *testing.T) { testDataPathLimit(t, admin, limited, namespace) })
