@@ -31,7 +31,8 @@
 //	moves.go        which containers no longer have which data; pure
 //	volumes.go      what is in a claim or a directory; dotfiles.go: when dotfiles are not data
 //	outdated.go     whether a volume is a copy, and whether that lacks a write
-//	names.go        whether a volume has the files of the old one at its top; settings.go: or where a program is told
+//	names.go        whether a volume has the files of the old one at its top
+//	settings.go     which subdirectories the settings of an application name; pure
 //	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data; volatile.go: which data a reboot erases

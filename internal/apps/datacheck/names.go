@@ -122,6 +122,9 @@ func (s *volumeView) lackedName(ctx context.Context, e change, m move) string {
 	}
 	former := s.formerNames(ctx, e.Table, l.source())
 	lacked := s.lackedNames(ctx, l.target(), former)
+	if len(lacked) == 0 {
+		return ""
+	}
 	for _, name := range e.namedSubdirs(l.path, s.topNames(ctx, l.target()), former) {
 		if dir := l.target().Join(name); s.inspect(ctx, dir) == filledDir {
 			lacked = s.lackedNames(ctx, dir, lacked)

@@ -68,7 +68,7 @@ func TestTopLevelNames(t *testing.T) {
 	}
 }
 
-// The owner moves the directory into another, and tells the program so: in the same edit, or after that was held.
+// The owner moves the directory into another, and configures the program for that: in the same edit, or after that was held.
 func TestProgramIsPointedAtTheSubdirectory(t *testing.T) {
 	const held, warned, silent = "held", "warned", "silent"
 	for name, tc := range map[string]struct {

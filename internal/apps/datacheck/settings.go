@@ -66,9 +66,10 @@ func isInName(r rune) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("._-", r)
 }
 
-// namedSubdirs returns those names in dir, a directory of a container, that the application is told of. Either the edit
-// adds the name to the settings, as in --dir=./db, or they have the whole path of a name that is not among the former
-// ones. Other mentions say nothing: a database's user is often named like its directory.
+// namedSubdirs returns those of the names in dir, a directory of a container, that the application is configured to use.
+// A name counts if the edit adds it to the settings, as in --dir=./db. It also counts if the settings have its whole path
+// and it is not among former, the names in the old volume. Other mentions say nothing: a database's user is often named
+// like its directory.
 func (e change) namedSubdirs(dir string, names, former []string) []string {
 	before, after := settingsOf(e.Before), settingsOf(e.After)
 	return filter(names, func(name string) bool {
