@@ -12,10 +12,12 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -90,6 +92,11 @@ type view map[string]string
 // Both nodes have the bundled containerd. The DNS records are compared to CoreDNS's in package clusterdns.
 func TestPodSeesWhatItWouldUpstream(t *testing.T) {
 	testenv.Need(t, upstreamKubelet, "unshare", "busybox")
+	// Under nohup, upstream's containers would inherit SIGHUP as ignored. A handled signal is reset by exec.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+
 	resolvConf := writeResolvConf(t)
 	cluster := joined.Start(t, joined.Config{})
 	startUpstream(t, cluster, func(cfg *v1beta1.KubeletConfiguration) { // as kubeadm sets them
