@@ -39,7 +39,7 @@ func TestSwap(t *testing.T) {
 	mirrors := s.mirrors()
 	s.validate(theirs.args)
 
-	toHoldfast := func() { theirs.stop(); s.StartAgent() }
+	toHoldfast := func() { theirs.keepMountNamespace(); theirs.stop(); s.StartAgent() }
 	s.replace("by Holdfast", toHoldfast)
 	s.runGeneration("holdfast")
 	s.resize("upstream-resized", v1.ResourceMemory, "96Mi") // restarts the container, by its policy

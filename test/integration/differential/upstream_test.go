@@ -141,6 +141,15 @@ func (u *upstream) stop() {
 	}
 }
 
+// keepMountNamespace keeps the running kubelet's mount namespace until the test ends, as the host's outlives a
+// kubelet. Otherwise the kernel would report "/" as the backing file of the kubelet's loop devices once it has stopped.
+func (u *upstream) keepMountNamespace() {
+	u.t.Helper()
+	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", u.cmd.Process.Pid))
+	testkit.Must(u.t, err)
+	u.t.Cleanup(func() { testkit.Must(u.t, namespace.Close()) })
+}
+
 // startUpstream replaces the agent of n by the upstream kubelet, and waits until the node is ready.
 func startUpstream(t *testing.T, n *joined.Node, edits ...func(*v1beta1.KubeletConfiguration)) *upstream {
 	t.Helper()
