@@ -161,17 +161,28 @@ func (f *FS) serve() {
 			_, _ = unix.Read(f.wakeup[0], make([]byte, 64))
 			continue
 		}
-		n, err := unix.Read(f.fuse, buf)
+		n, err := f.readRequest(buf)
 		switch {
 		case errors.Is(err, unix.ENODEV): // unmounted
 			return
-		case err != nil: // the request was cancelled
+		case err != nil: // the request was cancelled, or must wait
 			continue
 		}
 		if reply := f.handle(buf[:n]); reply != nil {
 			_, _ = unix.Write(f.fuse, reply) // fails if the caller has stopped waiting
 		}
 	}
+}
+
+// readRequest reads a request without blocking, unless the filesystem hangs. Hang may have been called since the
+// server's poll returned, and the kernel can deliver a later request before the one that ended that poll.
+func (f *FS) readRequest(buf []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.hangs {
+		return 0, unix.EAGAIN
+	}
+	return unix.Read(f.fuse, buf)
 }
 
 func poll(timeout int, fds ...int) ([]bool, error) {

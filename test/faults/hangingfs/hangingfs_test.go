@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestFilesystem(t *testing.T) {
@@ -91,4 +92,27 @@ func closeWithPendingRequest(t *testing.T) error {
 		f.AwaitAsked(t)
 	})
 	return <-asked
+}
+
+// Nobody waits for the reply to the release of a closed file, so the server may be about to read it when Hang is called.
+func TestHangAfterClose(t *testing.T) {
+	dir := t.TempDir()
+	fs := Mount(t, dir)
+	for round := range 2000 {
+		testkit.Must(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
+		testkit.Must(t, os.Remove(filepath.Join(dir, "file")))
+		fs.Hang()
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			_, _ = os.Stat(filepath.Join(dir, "missing"))
+		}()
+		select {
+		case <-done:
+			t.Fatalf("round %d: the filesystem responded after Hang", round)
+		case <-time.After(200 * time.Microsecond):
+		}
+		fs.Answer()
+		<-done
+	}
 }
