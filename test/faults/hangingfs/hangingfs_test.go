@@ -94,7 +94,7 @@ func closeWithPendingRequest(t *testing.T) error {
 	return <-asked
 }
 
-// Nobody waits for the reply to the release of a closed file, so the server may be about to read it when Hang is called.
+// The kernel releases a closed file asynchronously, so the server may be about to read that request when Hang is called.
 func TestHangAfterClose(t *testing.T) {
 	dir := t.TempDir()
 	fs := Mount(t, dir)
