@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.11.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.12.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 # Under sudo, git must not rewrite the user's index, which "git diff" and "git describe --dirty" would.
 export GIT_OPTIONAL_LOCKS := 0
