@@ -318,8 +318,6 @@ func testWarnings(t *testing.T, s *Server) {
 	}
 	for _, step := range []struct{ namespace, document, want string }{
 		{ns, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}`, `NetworkPolicy "deny" is not enforced`},
-		{ns, `{apiVersion: v1, kind: Service, metadata: {name: open}, spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]}}`, "do not apply to its node ports"},
-		{ns, `{apiVersion: v1, kind: Service, metadata: {name: closed}, spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], allocateLoadBalancerNodePorts: false, ports: [{port: 80}]}}`, ""},
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: batch}, spec: {priorityLevelConfiguration: {name: low}}}`, `FlowSchema "batch" affects only aggregated API servers`},
 		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: low}, spec: {type: Limited, limited: {limitResponse: {type: Reject}}}}`, `PriorityLevelConfiguration "low" affects only`},
 		{ns, `{apiVersion: storage.k8s.io/v1, kind: CSIStorageCapacity, metadata: {name: fast}, storageClassName: fast}`, "does not affect scheduling"},

@@ -3,7 +3,6 @@ package localapi
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -11,7 +10,6 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/flowcontrol"
 	"k8s.io/kubernetes/pkg/apis/networking"
 	"k8s.io/kubernetes/pkg/apis/storage"
@@ -74,11 +72,6 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	case *networking.NetworkPolicy:
 		if w.enforcesPolicies == nil || !w.enforcesPolicies() {
 			warning.AddWarning(ctx, "", advice.NetworkPolicy(obj.Name))
-		}
-	case *core.Service:
-		restricted := len(obj.Spec.LoadBalancerSourceRanges) > 0 || obj.Annotations[core.AnnotationLoadBalancerSourceRangesKey] != ""
-		if restricted && slices.ContainsFunc(obj.Spec.Ports, func(p core.ServicePort) bool { return p.NodePort != 0 }) {
-			warning.AddWarning(ctx, "", fmt.Sprintf("the source ranges of Service %q do not apply to its node ports: create it with spec.allocateLoadBalancerNodePorts set to false", obj.Name))
 		}
 	case *flowcontrol.FlowSchema, *flowcontrol.PriorityLevelConfiguration:
 		warning.AddWarning(ctx, "", fmt.Sprintf("%s %q affects only aggregated API servers: Holdfast's API server does not use priority and fairness", a.GetKind().Kind, a.GetName()))

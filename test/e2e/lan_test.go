@@ -65,10 +65,24 @@ func TestServicesAndTheLAN(t *testing.T) {
 	n.subtest("loopback with an endpoint on another host", func(*testing.T) {
 		n.eventually("refused", w.host.refuses("tcp", "127.0.0.1:30090"))
 	})
-	n.subtest("source ranges", func(*testing.T) {
-		balancer("office", "shop", 7001, "ipFamilyPolicy: RequireDualStack, loadBalancerSourceRanges: [198.51.100.0/24]")
+	n.subtest("source ranges", func(t *testing.T) {
+		const external = "203.0.113.9"
+		w.lan.run(t, "ip route add "+external+" via "+hostAddress)
+		office := func(ranges string) string {
+			return balancer("office", "shop", 7001, "ipFamilyPolicy: RequireDualStack, externalIPs: ["+external+"], loadBalancerSourceRanges: ["+ranges+"]")
+		}
+		clusterIP := office(hostAddress+"/32, '2001:db8::/64'") + ":7001"
+		nodePort := fmt.Sprint(":", n.getService("office").Spec.Ports[0].NodePort)
+		n.eventually("listed clients are served on the node port", allOf(w.host.serves(hostAddress+nodePort), w.lan.serves("["+hostAddress6+"]"+nodePort)))
+		n.eventually("pods are served on the cluster IP", n.podNetns(n.running("blog")).serves(clusterIP))
+		for _, address := range []string{hostAddress + ":7001", hostAddress + nodePort, external + ":7001"} {
+			n.eventually("other clients are refused at "+address, w.lan.refuses("tcp", address))
+		}
+
+		office("198.51.100.0/24")
+		n.eventually("a listed client is served everywhere", allOf(w.lan.serves(hostAddress+nodePort), w.lan.serves(external+":7001")))
 		n.eventually("only the listed family is served", allOf(w.lan.serves(hostAddress+":7001"), w.lan.refuses("tcp", "["+hostAddress6+"]:7001")))
-		n.eventually("the open node port is a warning", n.hasWarning("default/office", "open to all clients"))
+		n.eventually("also on the node port", w.lan.refuses("tcp", "["+hostAddress6+"]"+nodePort))
 		n.kubectl("annotate", "service", "open", "service.beta.kubernetes.io/load-balancer-source-ranges=2001:db8::/64")
 		n.eventually("the annotation counts", allOf(w.lan.refuses("tcp", hostAddress+":7000"), w.lan.serves("["+hostAddress6+"]:7000")))
 	})

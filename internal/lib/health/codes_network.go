@@ -24,8 +24,6 @@ const (
 	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
 	// LoadBalancerIPIgnored means that a LoadBalancer that an older release created is still served on all addresses, although it requests one.
 	LoadBalancerIPIgnored Code = "LoadBalancerIPIgnored"
-	// NodePortUnrestricted means that clients can bypass a LoadBalancer's source ranges through its node port.
-	NodePortUnrestricted Code = "NodePortUnrestricted"
 	// NetworkPolicyNotEnforced means that a NetworkPolicy has no effect, because enforcement is off.
 	NetworkPolicyNotEnforced Code = "NetworkPolicyNotEnforced"
 	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start.

@@ -81,7 +81,6 @@ var knownCodes = []Code{
 	NoBackup,
 	NodeDiskFilling,
 	NodeNotReady,
-	NodePortUnrestricted,
 	NodeUnhealthy,
 	NodeUpdateRejected,
 	NotificationFailed,

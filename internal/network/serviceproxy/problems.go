@@ -3,7 +3,6 @@ package serviceproxy
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -100,22 +99,6 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 
 	if c.isUnpinned(service) {
 		problems = append(problems, c.unpinnedProblem(service, object, host))
-	}
-
-	var open []string
-	for _, port := range service.Spec.Ports {
-		if port.NodePort != 0 {
-			open = append(open, fmt.Sprint(port.NodePort))
-		}
-	}
-
-	if len(open) > 0 && c.Network.clients(service).restricted {
-		problems = append(problems, health.Problem{
-			Code: health.NodePortUnrestricted, Severity: health.Warning, Object: object, Field: "spec.allocateLoadBalancerNodePorts",
-			Message: fmt.Sprintf("the source ranges do not apply to node port %s, which is open to all clients", strings.Join(open, ", ")),
-			Hint: "a Service retains its node ports, so set the field to false and remove any nodePort, and then delete the Service with " +
-				"holdfast kubectl delete service; the node creates it again from its file",
-		})
 	}
 	return problems
 }

@@ -358,7 +358,7 @@ func (n Network) addToEntry(r ruleset, e entry, b binding, target chain) {
 	from := e.hostPorts
 	if b.addr.IsValid() {
 		from = e.externalIPs
-		if len(b.target.external) == 0 || b.clients.restricted {
+		if len(b.target.external) == 0 || b.target.clients.restricted {
 			r.add(e.deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
 		}
 	}
@@ -368,10 +368,10 @@ func (n Network) addToEntry(r ruleset, e entry, b binding, target chain) {
 	}
 	admit := func(match string, target chain) {
 		rule := fmt.Sprintf("%s %s %s", match, b.target.comment(), n.jump(target))
-		if !b.clients.restricted {
+		if !b.target.clients.restricted {
 			r.add(from, "%s", rule)
 		}
-		for _, source := range b.clients.ranges {
+		for _, source := range b.target.clients.ranges {
 			r.add(from, "-s %s %s", source, rule)
 		}
 	}

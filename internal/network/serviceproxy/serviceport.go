@@ -59,7 +59,6 @@ type exposure struct {
 	frontend
 	// loadBalancer is whether the Service's load balancer status depends on it.
 	loadBalancer bool
-	clients      clients
 	// untrusted is set if a limited user has chosen it. The node's own connections then bypass it.
 	untrusted bool
 }
@@ -73,6 +72,8 @@ type servicePort struct {
 	selector  map[string]string
 	clusterIP frontend
 	exposures []exposure
+	// clients applies to every exposure. Unlike in a cloud, no firewall stands before a node port or an external IP.
+	clients clients
 	// hostBalanced is whether the host acts as the Service's load balancer.
 	hostBalanced bool
 	// affinity is the timeout of ClientIP session affinity in seconds, or 0.
@@ -91,16 +92,14 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 	port := uint16(info.Port())
 	s := &servicePort{
 		service: name.NamespacedName, uid: info.uid, name: name.String(), created: info.created, selector: info.selector,
-		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
+		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, clients: info.clients, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
 		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, untrusted: info.untrusted.NodePort})
 	}
 
 	balanced := func(addr netip.Addr) exposure {
-		return exposure{
-			frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, clients: info.clients, untrusted: info.untrusted.LoadBalancer,
-		}
+		return exposure{frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, untrusted: info.untrusted.LoadBalancer}
 	}
 	switch {
 	case !info.hostBalanced:
