@@ -120,7 +120,7 @@ func isHeartbeatURL(text string) bool {
 func (c Config) checkSilences() []error {
 	var errs []error
 	for i, s := range c.Silences {
-		if !s.Code.IsKnown() {
+		if s.Code == "" {
 			errs = append(errs, fielderror.Clausef(fmt.Sprintf("silences[%d].code", i), `%q: want a code that "holdfast status" shows, such as %s`, s.Code, health.ServiceWithoutEndpoints))
 		}
 		kind := s.Object.Kind

@@ -34,7 +34,6 @@ func TestSilences(t *testing.T) {
 	for silence, want := range map[string]string{
 		`{code: ServiceWithoutEndpoints, object: "Service default/web"}`: "",
 		`{code: HostUnfit, field: swap}`:                                 "",
-		`{code: Crashloop}`:                                              `silences[0].code "Crashloop"`,
 		`{object: "Service default/web"}`:                                `silences[0].code ""`,
 		`{code: CrashLoop, object: deployment/web}`:                      `silences[0].object "deployment/web"`,
 		`{code: CrashLoop, object: Deployment web}`:                      `as in "Deployment default/web"`,
@@ -54,5 +53,15 @@ func TestSilences(t *testing.T) {
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", silence, err, want)
 		}
+	}
+}
+
+func TestSilenceOfAnUnknownCodeIsAWarning(t *testing.T) {
+	cfg, err := completeSettings(t, "silences: [{code: CrashLoop}, {code: Crashloop}]")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := cfg.Warnings(""); len(got) != 1 || got[0].Field != "silences[1].code" {
+		t.Errorf("got the warnings %v, want one for the second entry", got)
 	}
 }

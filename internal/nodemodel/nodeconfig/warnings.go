@@ -37,6 +37,12 @@ func (c Config) Warnings(file string) []health.Problem {
 	for _, field := range c.Disks.EmptyKeys() {
 		warn("disks."+field, "it "+diskselector.EmptyKeyEffect, `set a value or remove the key, and run "holdfast restart"`)
 	}
+	// An unknown code is no error, because the node must still start when a release has removed a silenced problem.
+	for i, s := range c.Silences {
+		if !s.Code.IsKnown() {
+			warn(fmt.Sprintf("silences[%d].code", i), fmt.Sprintf("%q is not the code of a problem", s.Code), `correct or remove the entry, and run "holdfast restart"`)
+		}
+	}
 	for _, credential := range c.credentials() {
 		if suspicion := credentialfile.Suspicion(credential.value); suspicion != "" {
 			warn(credential.field, "in "+credential.place+", "+suspicion, "correct that file, or add this warning to silences if the credential works")

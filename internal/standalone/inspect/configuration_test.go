@@ -18,7 +18,7 @@ func TestCheckConfiguration(t *testing.T) {
 		head + "apiPort: 70000\n": "node.yaml:4: apiPort: 70000 is not a valid port",
 		head + "kubelet:\n  maxPods: 9\n  evictionMaxPodGracePeriod: -1\n":          "node.yaml:6: kubelet.evictionMaxPodGracePeriod -1 must",
 		head + "images:\n  mirrors:\n  - registry: a\n  - {}\n":                     "node.yaml:7: images.mirrors[1].endpoints",
-		head + "silences: [{code: Unknown}]\n":                                      "node.yaml:4: silences[0].code",
+		head + "silences: [{object: Host}]\n":                                       "node.yaml:4: silences[0].code",
 		head + "security: {encryptionKeyFile: new.key}\n":                           "",
 		head + "security: {encryptionKeyFile: node.yaml}\n":                         "line 1 is not a key",
 		head + "manifestURL: {url: 'https://a.test', bearerTokenFile: node.yaml}\n": "has several lines",
