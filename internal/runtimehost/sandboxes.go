@@ -30,7 +30,10 @@ func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 		Existing: h.readySandboxes,
 		Outdated: h.cfg.shimIsOutdated,
 	})
-	return []grpc.UnaryClientInterceptor{h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.noteRemovals, h.trackPull, h.cfg.Registries.Interceptor(h.cfg.logFile())}
+	return []grpc.UnaryClientInterceptor{
+		h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.noteRemovals, h.trackPull,
+		h.cfg.Registries.Interceptor(h.cfg.certsDir(), h.cfg.logFile()),
+	}
 }
 
 func (h *Host) readySandboxes(ctx context.Context) ([]*runtimeapi.PodSandbox, error) {

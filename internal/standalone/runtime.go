@@ -90,7 +90,6 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 		env.log.Warn("cannot read the registries file; continuing with the mirrors of the last start", "err", err)
 	}
 
-	env.status.SetProblems("registries", access.Problems())
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
 	cfg.RuntimeDir = dir
 	cfg.NodePorts = ports

@@ -235,7 +235,6 @@ func TestMirrorCredentials(t *testing.T) {
 		})
 		n.kubectl("delete", "pod", pod, "--timeout=3m")
 	}
-	n.waitForStatus("sent both to that registry and to its mirror 127.0.0.1:1")
 	for _, repository := range []string{"password", "token"} {
 		n.kubectl("run", repository, "--image="+origin.address+"/"+repository+":1")
 		n.running(repository)
@@ -252,4 +251,35 @@ func TestMirrorCredentials(t *testing.T) {
 	n.eventually("the registry is not tried", func() error {
 		return containsAll(n.kubectl("get", "pod", "again", "-o", "jsonpath={..waiting.message}"), mirror.address+": 404")
 	})
+}
+
+// TestPullSecretAndMirror uses a mirror that needs the registry's password, as a pull-through cache does.
+func TestPullSecretAndMirror(t *testing.T) {
+	t.Parallel()
+	host := newIsolatedHost(t)
+	mirror := newRecordingRegistry(t, host.host, "password", false)
+	origin := newRecordingRegistry(t, host.host, "password", false)
+	images := fmt.Sprintf("images: {mirrors: [{registry: %q, endpoints: [{url: 'http://%s'}]}]", origin.address, mirror.address)
+	n := host.startNode(t, images+"}")
+	n.kubectl("create", "secret", "docker-registry", "login", "--docker-server", origin.address, "--docker-username=ann", "--docker-password=password")
+	pull := func(pod, repository string) {
+		n.kubectl("run", pod, "--image-pull-policy=Always", "--image="+origin.address+"/"+repository+":1", `--overrides={"spec": {"imagePullSecrets": [{"name": "login"}]}}`)
+	}
+
+	pull("direct", "password")
+	n.running("direct")
+	pull("absent", "absent")
+	n.eventually("the error has the remedy", func() error {
+		return containsAll(n.kubectl("get", "pod", "absent", "-o", "jsonpath={..waiting.message}"), "the mirror "+mirror.address+" has no credentials", "images.forwardCredentials")
+	})
+	if got := mirror.secrets(); len(got) > 0 {
+		t.Errorf("the mirror received %q", got)
+	}
+	n.kubectl("delete", "pod", "absent", "--timeout=3m")
+
+	kill(t, n.report().PID)
+	n.flags = host.configFlags(t, images+", forwardCredentials: true, disableFallback: true}")
+	n.up()
+	pull("mirrored", "password")
+	n.running("mirrored")
 }

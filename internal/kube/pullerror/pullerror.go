@@ -44,6 +44,9 @@ func IsRejection(err error) bool {
 // denial matches the status codes 401 and 403, and the words into which the runtimes translate them.
 var denial = regexp.MustCompile(`(^| )40[13]( [A-Z(]|: )|authorization failed|access denied| (unauthorized|denied): `)
 
+// IsDenial reports whether a message says that a server has denied access.
+func IsDenial(message string) bool { return denial.MatchString(message) }
+
 // credentialsNote matches what WithCredentials adds.
 var credentialsNote = regexp.MustCompile(` \(access was denied to the credentials from ([^()]+)\)`)
 
@@ -55,7 +58,7 @@ func WithCredentials(err error, origin string) error {
 
 // CredentialsNote returns the text that [WithCredentials] appends to a message, which may be empty.
 func CredentialsNote(message, origin string) string {
-	if origin == "" || !denial.MatchString(message) {
+	if origin == "" || !IsDenial(message) {
 		return ""
 	}
 	return " (access was denied to the credentials from " + origin + ")"

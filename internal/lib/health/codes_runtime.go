@@ -2,9 +2,6 @@ package health
 
 // Problems of the private container runtime.
 const (
-	// MirrorCredentialsShared means that the node's password for a registry is also sent to a mirror.
-	MirrorCredentialsShared Code = "MirrorCredentialsShared"
-
 	// RuntimeDatabaseReset means that containerd's database was damaged and has been replaced, so
 	// images that came from a registry must be pulled again.
 	RuntimeDatabaseReset Code = "RuntimeDatabaseReset"

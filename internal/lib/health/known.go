@@ -73,7 +73,6 @@ var knownCodes = []Code{
 	ManifestNotApplied,
 	ManifestSuspicious,
 	MemoryNearLimit,
-	MirrorCredentialsShared,
 	MirrorPodFailed,
 	MountFailed,
 	NetworkPolicyFailed,

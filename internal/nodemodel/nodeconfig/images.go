@@ -19,7 +19,7 @@ func (c Config) checkImages() error {
 	isSet := map[string]bool{
 		"mirrors":                len(c.Images.Mirrors) > 0,
 		"disableFallback":        c.Images.DisableFallback,
-		"forwardCredentials":     c.Images.ForwardCredentials != nil,
+		"forwardCredentials":     c.Images.ForwardCredentials,
 		"registriesFile":         c.Images.RegistriesFile != "",
 		"proxy":                  !c.Images.Proxy.IsZero(),
 		"maxConcurrentDownloads": c.Images.MaxConcurrentDownloads != 0,

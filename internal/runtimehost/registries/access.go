@@ -16,8 +16,6 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // Docker Hub's name in images, and its server.
@@ -43,8 +41,8 @@ type Access struct {
 	mirrors []Mirror
 	// logins are the credentials in the registries file, by server. Each is sent only to its own server.
 	logins map[string]login
-	// incomplete is set if the registries file is unusable. containerd then continues with the mirrors
-	// of the last start, which are unknown here.
+	// incomplete is set if containerd may use mirrors that are unknown here. If the registries file is
+	// unusable, it continues with those of the last start.
 	incomplete bool
 }
 
@@ -151,7 +149,6 @@ func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConf
 	// unscoped remains set if every endpoint may receive the given credentials, and none has its own. One
 	// attempt that names no server is then enough.
 	unscoped := !a.incomplete
-	mayForward := a.cfg.ForwardCredentials == nil || *a.cfg.ForwardCredentials
 	for _, e := range endpoints {
 		isRegistry := sameHost(e.host(), registry)
 		own := a.ownLogins(e, repository, nodeLogins)
@@ -159,7 +156,7 @@ func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConf
 			own = a.ownLogins(e, repository, nil) // the kubelet already provides the node's logins for the registry
 		}
 		hasOwn := len(own) > 0
-		isForwarded := mayForward && !hasOwn
+		isForwarded := a.cfg.ForwardCredentials && !hasOwn
 		getsGiven := isRegistry || isForwarded
 		if hasOwn || !getsGiven {
 			unscoped = false
@@ -188,9 +185,20 @@ func (a Access) attempts(registry, repository string, given *runtimeapi.AuthConf
 	}
 }
 
+// forRegistry returns the access that applies to a registry. A file that the owner has written in hostsDir
+// replaces the configured mirrors, and may name others.
+func (a Access) forRegistry(hostsDir, registry string) Access {
+	if !a.cfg.ForwardCredentials && hasForeignHosts(hostsDir, registry) {
+		a.mirrors = nil
+		a.incomplete = true
+	}
+	return a
+}
+
 // Interceptor returns the interceptor for the kubelet's connection to containerd. It pulls with each
 // endpoint's own credentials, and adds to an error what containerd logged to logFile about the endpoints.
-func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
+// hostsDir is the argument of WriteHosts.
+func (a Access) Interceptor(hostsDir, logFile string) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		pull, ok := req.(*runtimeapi.PullImageRequest)
 		if !ok {
@@ -202,7 +210,9 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 		}
 		failures := endpointFailures{logFile: logFile, image: name}
 		var denials strings.Builder
-		for _, auth := range a.attempts(reference.Domain(name), reference.Path(name), pull.GetAuth()) {
+		registry := reference.Domain(name)
+		attempts := a.forRegistry(hostsDir, registry).attempts(registry, reference.Path(name), pull.GetAuth())
+		for _, auth := range attempts {
 			attempt := proto.CloneOf(pull)
 			attempt.Auth = auth
 			failures.begin()
@@ -214,7 +224,10 @@ func (a Access) Interceptor(logFile string) grpc.UnaryClientInterceptor {
 			failures.collect(host)
 			denials.WriteString(pullerror.CredentialsNote(cmp.Or(failures.causes[host], err.Error()), a.originOf(auth, pull.GetAuth())))
 		}
-		s := status.Convert(withRemedy(failures.addTo(err), reference.Domain(name)))
+		s := status.Convert(withRemedy(failures.addTo(err), registry))
+		if pull.GetAuth() != nil && !a.cfg.ForwardCredentials {
+			denials.WriteString(failures.anonymousMirrorNote(attempts))
+		}
 		return status.Error(s.Code(), s.Message()+denials.String())
 	}
 }
@@ -232,41 +245,4 @@ func (a Access) originOf(auth, given *runtimeapi.AuthConfig) string {
 		}
 	}
 	return a.cfg.RegistriesFile
-}
-
-// Problems returns a warning for each mirror that receives the node's credentials for a registry by
-// default.
-func (a Access) Problems() []health.Problem {
-	if a.cfg.ForwardCredentials != nil {
-		return nil
-	}
-	var problems []health.Problem
-	nodeLogins := a.cfg.logins()
-	for _, m := range a.mirrors {
-		for _, e := range m.Endpoints {
-			_, hasOwn := a.logins[serverOf(e.host())]
-			if hasOwn || slices.ContainsFunc(nodeLogins, func(l scopedLogin) bool { return l.isFor(e.host()) }) {
-				continue
-			}
-			i := slices.IndexFunc(nodeLogins, func(l scopedLogin) bool {
-				if l.isFor(m.Registry) {
-					return true
-				}
-				// The wildcard mirror serves every registry that has no mirror of its own.
-				return m.Registry == "*" && a.mirrorOf(l.hosts).Endpoints == nil
-			})
-			if i < 0 {
-				continue
-			}
-			problems = append(problems, health.Problem{
-				Code:     health.MirrorCredentialsShared,
-				Severity: health.Warning,
-				Object:   health.Object{Kind: "Mirror", Name: e.host()},
-				Field:    "images.forwardCredentials",
-				Message:  fmt.Sprintf("the credentials for %s are sent both to that registry and to its mirror %s", nodeLogins[i].hosts, e.host()),
-				Hint:     shellword.Remedyf("if they are the mirror's, file them under %s; otherwise set images.forwardCredentials to false, or to true if that is intended", e.host()),
-			})
-		}
-	}
-	return problems
 }

@@ -3,6 +3,7 @@ package registries
 import (
 	"bytes"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -24,20 +25,22 @@ func TestAttempts(t *testing.T) {
 		config Config
 		given  bool
 		want   string // USER>SERVER for each attempt
-		warns  bool
 	}{
 		"no credentials":           {want: ">"},
-		"a pull secret":            {given: true, want: "given>"},
-		"filed under the registry": {config: Config{Credentials: under("docker.io")}, given: true, want: "given>", warns: true},
-		"forwarded on purpose":     {config: Config{Credentials: under("docker.io"), ForwardCredentials: new(true)}, given: true, want: "given>"},
-		"not forwarded":            {config: Config{Credentials: under("docker.io"), ForwardCredentials: new(false)}, given: true, want: "given>https://registry-1.docker.io"},
-		"filed under a mirror":     {config: Config{Credentials: under("b.example:5000")}, want: "of b.example:5000>https://b.example:5000"},
-		"for another path":         {config: Config{Credentials: under("a.example/other")}, want: ">"},
+		"a pull secret":            {given: true, want: "given>https://registry-1.docker.io"},
+		"filed under the registry": {config: Config{Credentials: under("docker.io")}, given: true, want: "given>https://registry-1.docker.io"},
+		"forwarded on request":     {config: Config{ForwardCredentials: true}, given: true, want: "given>"},
+		"forwarded only to a mirror without its own": {
+			config: Config{Credentials: under("a.example"), ForwardCredentials: true}, given: true,
+			want: "of a.example>https://a.example, given>https://b.example:5000, given>https://registry-1.docker.io",
+		},
+		"filed under a mirror": {config: Config{Credentials: under("b.example:5000")}, want: "of b.example:5000>https://b.example:5000"},
+		"for another path":     {config: Config{Credentials: under("a.example/other")}, want: ">"},
 		"each has its own": {
 			config: Config{Credentials: under("docker.io", "*.example/library", "b.example:5000")}, given: true,
 			want: "of *.example/library>https://a.example, of b.example:5000>https://b.example:5000, given>https://registry-1.docker.io",
 		},
-		"no fallback": {config: Config{DisableFallback: true, ForwardCredentials: new(false)}, given: true, want: ">"},
+		"no fallback": {config: Config{DisableFallback: true}, given: true, want: ">"},
 		"an identity token": {
 			config: Config{DockerConfigFile: put(t, dir, "docker", `{"auths":{"https://a.example/v1/":{"auth":"dXNlcjo=","identitytoken":"token"}}}`, 0o600)},
 			want:   "token>https://a.example",
@@ -60,8 +63,33 @@ func TestAttempts(t *testing.T) {
 		for _, auth := range a.attempts("docker.io", "library/app", given) {
 			got = append(got, auth.GetUsername()+auth.GetIdentityToken()+">"+auth.GetServerAddress())
 		}
-		if got := strings.Join(got, ", "); got != test.want || (a.Problems() != nil) != test.warns {
-			t.Errorf("%s: got %q and the warnings %v; want %q", name, got, a.Problems(), test.want)
+		if got := strings.Join(got, ", "); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+// Credentials that name no server reach every mirror, but also the host to which a registry redirects.
+func TestMirrorInTheOwnersHostsFile(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "mirrored.example"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	put(t, dir, "mirrored.example/hosts.toml", `[host."http://cache.example"]`, 0o644)
+
+	for _, test := range []struct {
+		registry   string
+		forward    bool
+		wantServer string
+	}{
+		{"mirrored.example", false, "https://mirrored.example"},
+		{"mirrored.example", true, ""},
+		{"plain.example", false, ""},
+	} {
+		a := Access{cfg: Config{ForwardCredentials: test.forward}}.forRegistry(dir, test.registry)
+		got := a.attempts(test.registry, "app", &runtimeapi.AuthConfig{Username: "given"})
+		if len(got) != 1 || got[0].GetUsername() != "given" || got[0].GetServerAddress() != test.wantServer {
+			t.Errorf("%+v: got the attempts %v", test, got)
 		}
 	}
 }

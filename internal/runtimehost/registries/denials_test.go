@@ -29,7 +29,7 @@ func TestDeniedLoginOfAMirrorIsNamed(t *testing.T) {
 			return errors.New(response)
 		}
 		pull := &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "reg.example/app:1"}, Auth: &runtimeapi.AuthConfig{Password: "the pod's"}}
-		err := access.Interceptor("")(t.Context(), "", pull, nil, nil, fail)
+		err := access.Interceptor(t.TempDir(), "")(t.Context(), "", pull, nil, nil, fail)
 		if got := strings.Join(pullerror.DeniedCredentials(err.Error()), ","); got != want {
 			t.Errorf("%s: got %v, want it to name %q", response, err, want)
 		}

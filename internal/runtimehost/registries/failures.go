@@ -6,11 +6,13 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/distribution/reference"
 	"google.golang.org/grpc/status"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/pullerror"
 )
@@ -72,6 +74,19 @@ func (f *endpointFailures) addTo(err error) error {
 		return err // no mirror was involved
 	}
 	return status.Error(s.Code(), pullerror.WithEndpoints(s.Message(), endpoints))
+}
+
+// anonymousMirrorNote returns the remedy for a mirror that has denied access, and for which none of the attempts
+// had credentials. It returns "" if there is no such mirror.
+func (f *endpointFailures) anonymousMirrorNote(attempts []*runtimeapi.AuthConfig) string {
+	for _, host := range f.hosts {
+		isForHost := func(auth *runtimeapi.AuthConfig) bool { return Endpoint{URL: auth.GetServerAddress()}.host() == host }
+		isMirror := !sameHost(host, reference.Domain(f.image))
+		if isMirror && pullerror.IsDenial(f.causes[host]) && !slices.ContainsFunc(attempts, isForHost) {
+			return " (the mirror " + host + " has no credentials: list it under images.credentials, or set images.forwardCredentials to send it the registry's)"
+		}
+	}
+	return ""
 }
 
 var (

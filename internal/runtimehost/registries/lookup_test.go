@@ -48,7 +48,7 @@ func TestLookUp(t *testing.T) {
 	for name, test := range map[string]struct {
 		image        string
 		present      bool
-		forward      *bool
+		anonymous    bool
 		capabilities []string
 		want         Target
 		err          string
@@ -58,13 +58,13 @@ func TestLookUp(t *testing.T) {
 		"a present image":              {image: "reg.example/app:1", present: true, want: Target{Digest: found.Digest}},
 		"an unknown tag":               {image: "reg.example/app:2", err: "404 Not Found"},
 		"no manifest":                  {image: "reg.example/app:page", err: "decode manifest"},
-		"a mirror without credentials": {image: "reg.example/app:1", forward: new(false), err: "401"},
+		"a mirror without credentials": {image: "reg.example/app:1", anonymous: true, err: "401"},
 		"an untrusted mirror":          {image: "reg.example/app:1", capabilities: []string{"pull"}, err: "capability resolve"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			access, err := Config{
 				Mirrors:         []Mirror{{Registry: "reg.example", Endpoints: []Endpoint{{URL: server.URL, Capabilities: test.capabilities}}}},
-				DisableFallback: true, ForwardCredentials: test.forward,
+				DisableFallback: true, ForwardCredentials: !test.anonymous,
 			}.Access()
 			if err != nil {
 				t.Fatal(err)

@@ -32,8 +32,8 @@ type Config struct {
 	// its own endpoint.
 	DisableFallback bool `json:"disableFallback,omitempty"`
 	// ForwardCredentials is whether a mirror without credentials of its own receives those for the
-	// registry, including pods' pull secrets. Default: true, with a warning if the node has some.
-	ForwardCredentials *bool `json:"forwardCredentials,omitempty"`
+	// registry, including pods' pull secrets. Default: false.
+	ForwardCredentials bool `json:"forwardCredentials,omitempty"`
 	// RegistriesFile is an optional file of further mirrors and credentials, in the format of k3s's
 	// registries.yaml. It is read at startup.
 	RegistriesFile string `json:"registriesFile,omitempty"`
