@@ -60,6 +60,9 @@ func newEnvironment(cfg nodeconfig.Config, in *instance.Instance, previous lastr
 	if err := createDirs(cfg, in); err != nil {
 		return nil, err
 	}
+	if err := closeManifestDir(in); err != nil { // A start needs no successful write.
+		cfg.Log.Warn("cannot close the manifest directory to other users", "err", err)
+	}
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err

@@ -316,22 +316,3 @@ func neverHadManifests(in *instance.Instance, parser *manifest.Parser) bool {
 	}
 	return len(accepted) == 0
 }
-
-// createManifestDir creates the default manifest directory at the first start.
-func createManifestDir(dir string, in *instance.Instance) error {
-	if dir != in.ManifestDir() {
-		// A user's directory may appear later, for example as a mount.
-		return nil
-	}
-	docs, _ := manifestdir.Saved(in.ManifestState(), apikinds.NewParser())
-	isFromDir := func(d manifest.Document) bool { return !manifestdir.InRevision(d.File) }
-	if slices.ContainsFunc(docs, isFromDir) {
-		// The directory has had manifests. If it is missing now, an empty replacement would remove the
-		// running pods.
-		return nil
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("create the manifest directory: %w", err)
-	}
-	return nil
-}

@@ -180,6 +180,7 @@ func TestSecretFileWarnings(t *testing.T) {
 	n.write("db.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData:\n  password: #x7Kp\n")
 
 	n.wantOutput(n.holdfast("check", n.root+"/manifests"), "db.yaml:5", "the value is null")
+	testkit.Must(t, os.Chmod(n.root+"/manifests", 0o755))
 	n.waitForFileProblem(health.SecretFileReadable, "db.yaml")
 	n.repair(health.SecretFileReadable, "")
 }

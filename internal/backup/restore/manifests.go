@@ -18,7 +18,7 @@ import (
 func (r *restoration) stageManifests() error {
 	// The directory is staged even if it is empty, so that it replaces the existing one.
 	staged := r.stage.Path(archive.ManifestsName)
-	if err := os.MkdirAll(staged, 0o755); err != nil {
+	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return err
 	}
 	present := r.in.ManifestDir()
