@@ -83,6 +83,7 @@ func measure(ctx context.Context, size, changes int) (policies, labels []time.Du
 	enforcer, err := netpolicy.New(netpolicy.Config{
 		ID: instanceID, Bridge: bridge, Subnets: []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")},
 		API: netip.MustParseAddrPort("10.77.0.1:6443"), APIClusterIP: netip.MustParseAddr("10.96.0.1"),
+		PortOf: func(id string) string { return "veth" + id },
 		Client: client, APIFailed: func() bool { return false }, Runtime: runtime{size}, Report: func(error) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {

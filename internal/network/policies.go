@@ -44,6 +44,7 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 		Client:       client,
 		APIFailed:    cfg.APIFailed,
 		Runtime:      runtimeapi.NewRuntimeServiceClient(runtime),
+		PortOf:       cfg.PortOf,
 		Report:       func(err error) { report(policyProblems(err)) },
 		Log:          cfg.Log.With("component", "netpolicy"),
 	})
@@ -58,7 +59,7 @@ func policyProblems(err error) []health.Problem {
 		Code:     health.NetworkPolicyFailed,
 		Severity: health.Error,
 		Message:  "cannot enforce NetworkPolicies, so the pods that they select do not start: " + err.Error(),
-		Hint:     "enforcement needs a running containerd, and nf_tables and br_netfilter in the kernel; to run pods without isolation, set network.enforcePolicies to false",
+		Hint:     "enforcement needs a running containerd, and br_netfilter and the bridge family of nf_tables in the kernel; to run pods without isolation, set network.enforcePolicies to false",
 	}}
 }
 

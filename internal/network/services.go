@@ -38,10 +38,12 @@ type ServicesConfig struct {
 	// APIPort is the API's port on the bridge, and RuntimeEndpoint is the socket of the private containerd.
 	APIPort         int
 	RuntimeEndpoint string
-	Ports           *portregistry.Registry
-	Status          *control.StatusRegistry
-	Metrics         prometheus.Registerer
-	Log             *slog.Logger
+	// PortOf returns the name of a sandbox's port of the bridge, or "" if it has none.
+	PortOf  func(sandboxID string) string
+	Ports   *portregistry.Registry
+	Status  *control.StatusRegistry
+	Metrics prometheus.Registerer
+	Log     *slog.Logger
 }
 
 // Services owns the components that route Services, resolve their names and enforce

@@ -59,6 +59,22 @@ func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
 	return a, s
 }
 
+// PortOf returns the name of a sandbox's port of the bridge, or "" if it has none. The name comes from the
+// attachment, because a container with NET_ADMIN controls the interfaces in its own namespace.
+func (h *Host) PortOf(sandboxID string) string {
+	a, _ := h.cfg.readAttachment(sandboxID)
+	var result struct {
+		Interfaces []struct{ Name, Sandbox string }
+	}
+	_ = json.Unmarshal(a.Result, &result) // A sandbox without an attachment has no interfaces.
+	for _, i := range result.Interfaces {
+		if onHost := i.Sandbox == ""; onHost && i.Name != h.cfg.Bridge {
+			return i.Name
+		}
+	}
+	return ""
+}
+
 // readSandboxes returns the sandboxes with the given IDs. A sandbox that is known to have no host ports is
 // not read again, and has only its ID: its ports cannot change, and each pod's start triggers an audit.
 func (r *networkReconciler) readSandboxes(ids []string, read func(id string) podnet.Sandbox) []podnet.Sandbox {

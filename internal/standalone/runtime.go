@@ -232,6 +232,7 @@ func newServices(env *environment, api *apiServer, runtime *privateRuntime, port
 		APIFailed:       api.store.isDamaged,
 		APIPort:         api.Port(),
 		RuntimeEndpoint: runtime.Endpoint(),
+		PortOf:          runtime.PortOf,
 		Ports:           ports,
 		Status:          env.status,
 		Metrics:         env.metrics,

@@ -86,7 +86,7 @@ func TestNetworkPolicy(t *testing.T) {
 	table, gateway := "inet holdfast-"+in.ID, in.Gateway().String()
 	api := gateway + n.report().API[strings.LastIndex(n.report().API, ":"):]
 	hasNoTable := func() error {
-		if tables := w.host.run(t, "nft list tables"); strings.Contains(tables, table) {
+		if tables := w.host.run(t, "nft list tables"); strings.Contains(tables, "holdfast-"+in.ID) {
 			return fmt.Errorf("tables: %s", tables)
 		}
 		return nil

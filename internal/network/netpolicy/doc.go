@@ -2,7 +2,8 @@
 //
 // The rules are in one nftables table, "inet holdfast-ID", drawn in render.go. A packet must pass
 // every table, so no rule of the host's firewall overrides them, and they apply while the agent is
-// stopped. Each change replaces them all atomically. Policies have no limit of size.
+// stopped. Each change replaces them all atomically. Policies have no limit of size. A second table,
+// "bridge holdfast-ID", keeps pods from using each other's addresses; see guard.go.
 //
 //	policies ── API, manifest directory ─┐
 //	labels ──── API ─────────────────────┼─► plan ─► table
@@ -12,6 +13,6 @@
 // full store. [Enforcer.Intercept] delays the creation of each container until the rules cover its
 // sandbox, so no container runs unprotected.
 //
-// Without policies there is no table, and one watch of the API. Run's goroutine alone touches the
+// Without policies there are no tables, and one watch of the API. Run's goroutine alone touches the
 // kernel. It owns the goroutines of the informers and of the watcher of the host's network.
 package netpolicy

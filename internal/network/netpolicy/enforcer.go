@@ -33,6 +33,8 @@ type Config struct {
 	// APIFailed reports, when Run starts, whether the API will not serve.
 	APIFailed func() bool
 	Runtime   Runtime
+	// PortOf returns the name of a sandbox's port of the bridge, or "" if it has none.
+	PortOf func(sandboxID string) string
 	// Report receives the reason why the policies are not applied, or nil once they are.
 	Report func(error)
 	Log    *slog.Logger
@@ -49,7 +51,7 @@ type Enforcer struct {
 
 	// The sync loop owns these.
 	session     *session // nil without policies
-	tableAbsent bool     // whether the nftables table is known to be absent
+	tableAbsent bool     // whether the nftables tables are known to be absent
 
 	mu        sync.Mutex // guards the fields below
 	dns       netip.AddrPort

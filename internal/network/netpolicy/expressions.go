@@ -32,9 +32,14 @@ func matchMeta(key expr.MetaKey, value ...byte) clause {
 }
 
 func matchInterface(key expr.MetaKey, name string) clause {
+	return matchMeta(key, interfaceKey(name)...)
+}
+
+// interfaceKey returns the name of an interface as the kernel compares it.
+func interfaceKey(name string) []byte {
 	padded := make([]byte, unix.IFNAMSIZ)
 	copy(padded, name)
-	return matchMeta(key, padded...)
+	return padded
 }
 
 // matchFamily matches the packets of sample's IP family. It must precede the matches of addresses.

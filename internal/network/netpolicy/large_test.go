@@ -39,9 +39,10 @@ func worldOf(policies ...*networkingv1.NetworkPolicy) *world {
 func TestTableGrowsWithThePolicy(t *testing.T) {
 	const n = 150
 	policy := largePolicy(1, n)
-	c := render(tableOf("id"), "bridge", "revision", []ruleset{worldOf(policy).plan()})
+	c := newContent(filterTable("id"), "revision")
+	filter{"bridge", []ruleset{worldOf(policy).plan()}}.render(c)
 
-	if got := len(c.rules[c.ingress]); got != 2 {
+	if got := len(c.rules["ingress-revision"]); got != 2 {
 		t.Errorf("got %d rules, want one that allows and one that drops", got)
 	}
 	elements := 0

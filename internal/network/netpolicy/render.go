@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/userdata"
 )
 
-// The chains of the table. Only the first packet of a connection gets beyond the base chains:
+// The chains of the filter's table. Only the first packet of a connection gets beyond the base chains:
 //
 //	forward ─┬─ bridged   from pod to pod: hairpins, and addresses that identify no single pod
 //	         ├─ egress    from the bridge
@@ -27,70 +27,95 @@ const (
 // maxComment is the longest comment, in bytes, that nft reads back from a saved ruleset.
 const maxComment = 128
 
-// content is one revision of the table's rules and sets.
+// content is one revision of a table's rules and sets.
 type content struct {
 	table *nftables.Table
-	// suffix ends the names of the revision's sets and regular chains.
-	suffix                   string
-	bridged, egress, ingress string                      // the names of the regular chains
-	rules                    map[string][]*nftables.Rule // by chain
-	sets                     []keySet
+	// revision is a random text that goes into names and comments, so that the content can be told from an older
+	// copy of the table.
+	revision string
+	base     []*nftables.Chain
+	regular  []string                    // the names of the other chains
+	rules    map[string][]*nftables.Rule // by chain
+	sets     []keySet
 	// index finds a set by its content.
 	index map[string]*nftables.Set
 }
 
+func newContent(table *nftables.Table, revision string) *content {
+	return &content{table: table, revision: revision, rules: map[string][]*nftables.Rule{}, index: map[string]*nftables.Set{}}
+}
+
+// suffix ends the names of the revision's sets and regular chains.
+func (c *content) suffix() string { return "-" + c.revision }
+
 // owns reports whether a set or a regular chain belongs to the revision.
-func (c *content) owns(name string) bool { return strings.HasSuffix(name, c.suffix) }
+func (c *content) owns(name string) bool { return strings.HasSuffix(name, c.suffix()) }
 
-// render translates the rulesets of all families. revision is a random text that goes into names and comments, so
-// that the result can be told from an older copy of the table.
-func render(table *nftables.Table, bridge, revision string, rulesets []ruleset) *content {
-	suffix := "-" + revision
-	c := &content{
-		table: table, suffix: suffix, index: map[string]*nftables.Set{},
-		bridged: "bridged" + suffix, egress: "egress" + suffix, ingress: "ingress" + suffix,
-	}
-	c.rules = map[string][]*nftables.Rule{c.bridged: nil, c.egress: nil, c.ingress: nil}
+func (c *content) addBaseChain(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority) {
+	c.base = append(c.base, &nftables.Chain{
+		Table: c.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: priority, Policy: new(nftables.ChainPolicyAccept),
+	})
+}
 
-	in := matchInterface(expr.MetaKeyIIFNAME, bridge)
-	out := matchInterface(expr.MetaKeyOIFNAME, bridge)
+// addChain adds a regular chain, and returns its full name.
+func (c *content) addChain(name string) string {
+	name += c.suffix()
+	c.regular = append(c.regular, name)
+	c.rules[name] = nil
+	return name
+}
+
+// A filter is the desired state of the table of the family inet: the rulesets of all IP families, for one bridge.
+type filter struct {
+	bridge   string
+	rulesets []ruleset
+}
+
+func (f filter) render(c *content) {
+	c.addBaseChain(chainForward, nftables.ChainHookForward, nftables.ChainPriorityFilter)
+	c.addBaseChain(chainInput, nftables.ChainHookInput, nftables.ChainPriorityFilter)
+	bridged := c.addChain("bridged")
+	egress := c.addChain("egress")
+	ingress := c.addChain("ingress")
+
+	in := matchInterface(expr.MetaKeyIIFNAME, f.bridge)
+	out := matchInterface(expr.MetaKeyOIFNAME, f.bridge)
 	for _, chain := range []string{chainForward, chainInput} {
-		c.add(chain, "revision "+revision, matchEstablished(), verdict(expr.VerdictAccept))
+		c.add(chain, "revision "+c.revision, matchEstablished(), verdict(expr.VerdictAccept))
 		c.add(chain, "", in, matchNeighbourDiscovery(), verdict(expr.VerdictAccept))
 	}
 
-	c.add(chainForward, "", in, out, jump(c.bridged))
-	c.add(chainForward, "", in, jump(c.egress))
-	c.add(chainForward, "", out, jump(c.ingress))
-	c.add(chainInput, "", in, jump(c.egress))
+	c.add(chainForward, "", in, out, jump(bridged))
+	c.add(chainForward, "", in, jump(egress))
+	c.add(chainForward, "", out, jump(ingress))
+	c.add(chainInput, "", in, jump(egress))
 
-	for _, r := range rulesets {
-		c.addHairpin(r)
+	for _, r := range f.rulesets {
+		c.addHairpin(bridged, r)
 		named := map[portName]clause{}
 		for _, name := range slices.SortedFunc(maps.Keys(r.sockets), portName.compare) {
 			if sockets := r.sockets[name]; len(sockets) > 0 {
 				named[name] = slices.Concat(matchProtocol(name.protocol), c.matchSockets(sockets))
 			}
 		}
-		c.addDirection(c.egress, r.egress, source, destination, named)
-		c.addDirection(c.ingress, r.ingress, destination, source, named)
+		c.addDirection(egress, r.egress, source, destination, named)
+		c.addDirection(ingress, r.ingress, destination, source, named)
 	}
 
 	// Every pod has a link-local address, also in an IPv4 network, and receives broadcasts.
 	// Neither kind of address identifies a pod, so both would get around its isolation.
 	const linkLocal = "fe80::/10"
-	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.egress.isolated) > 0 }) {
-		c.dropNetwork(c.egress, source, linkLocal)
+	if slices.ContainsFunc(f.rulesets, func(r ruleset) bool { return len(r.egress.isolated) > 0 }) {
+		c.dropNetwork(egress, source, linkLocal)
 	}
-	if slices.ContainsFunc(rulesets, func(r ruleset) bool { return len(r.ingress.isolated) > 0 }) {
+	if slices.ContainsFunc(f.rulesets, func(r ruleset) bool { return len(r.ingress.isolated) > 0 }) {
 		const multicastIPv6, multicastAndAboveIPv4 = "ff00::/8", "224.0.0.0/3"
-		ipv4, _ := parseRange(rulesets[0].subnet.String())
+		ipv4, _ := parseRange(f.rulesets[0].subnet.String())
 		subnetBroadcast := ipv4.last.String() + "/32"
 		for _, cidr := range []string{linkLocal, multicastIPv6, multicastAndAboveIPv4, subnetBroadcast} {
-			c.dropNetwork(c.bridged, destination, cidr)
+			c.dropNetwork(bridged, destination, cidr)
 		}
 	}
-	return c
 }
 
 // addDirection adds the rules of a direction to a chain. own is the side of a packet on which the isolated pod
@@ -120,7 +145,7 @@ func (c *content) addDirection(chain string, d direction, own, other side, named
 }
 
 // addHairpin lets a pod reach itself through a Service.
-func (c *content) addHairpin(r ruleset) {
+func (c *content) addHairpin(chain string, r ruleset) {
 	isolated := sortedSet(slices.Concat(r.ingress.isolated, r.egress.isolated))
 	if len(isolated) == 0 {
 		return
@@ -132,7 +157,7 @@ func (c *content) addHairpin(r ruleset) {
 	sample := isolated[0]
 	set := c.set(nftables.Set{KeyType: nftables.MustConcatSetType(addressType(sample), addressType(sample))}, pairs)
 	match := clause{loadAddress(source, sample, 1), loadAddress(destination, sample, registerAfter(sample)), lookup(set)}
-	c.add(c.bridged, "a pod to itself", matchFamily(sample), match, verdict(expr.VerdictAccept))
+	c.add(chain, "a pod to itself", matchFamily(sample), match, verdict(expr.VerdictAccept))
 }
 
 func (c *content) dropNetwork(chain string, s side, cidr string) {

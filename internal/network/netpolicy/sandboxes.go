@@ -30,13 +30,15 @@ type Runtime interface {
 type sandbox struct {
 	*runtimeapi.PodSandbox
 	addresses []netip.Addr
+	// port is the name of its port of the bridge, or "".
+	port string
 	// object is the pod as last seen in the API, or nil. A static pod may start before it has a
 	// mirror, and any pod may outlive its object.
 	object *v1.Pod
 }
 
-// listSandboxes returns all sandboxes by ID. It queries the addresses that known lacks.
-func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandbox) (map[string]*sandbox, error) {
+// listSandboxes returns all sandboxes by ID. It queries the addresses and ports that known does not have.
+func listSandboxes(ctx context.Context, runtime Runtime, portOf func(id string) string, known map[string]*sandbox) (map[string]*sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
 	defer cancel()
 	list, err := runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
@@ -50,6 +52,7 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 		previous := known[item.GetId()]
 		if previous != nil {
 			s.addresses = previous.addresses
+			s.port = previous.port
 			s.object = previous.object
 		}
 		// A sandbox that is not ready retains its addresses, and containers, until it is stopped.
@@ -61,6 +64,9 @@ func listSandboxes(ctx context.Context, runtime Runtime, known map[string]*sandb
 			if err != nil {
 				return nil, err
 			}
+		}
+		if s.port == "" && len(s.addresses) > 0 {
+			s.port = portOf(item.GetId())
 		}
 		all[item.GetId()] = s
 	}

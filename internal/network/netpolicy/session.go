@@ -1,6 +1,7 @@
 package netpolicy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -33,8 +34,8 @@ type session struct {
 	hostChanged <-chan struct{}
 	stop        func() // waits for the session's goroutines
 
-	table     table
-	sandboxes map[string]*sandbox // nil until the runtime has responded
+	filter, guard table
+	sandboxes     map[string]*sandbox // nil until the runtime has responded
 	// bridgeIndex is the interface on which br_netfilter is enabled.
 	bridgeIndex int
 }
@@ -42,7 +43,7 @@ type session struct {
 // startSession calls changed whenever the labels of a pod or namespace may have changed.
 func startSession(ctx context.Context, cfg Config, changed func()) (*session, error) {
 	s := &session{
-		cfg: cfg, table: table{id: cfg.ID, bridge: cfg.Bridge},
+		cfg: cfg, filter: table{Table: filterTable(cfg.ID)}, guard: table{Table: guardTable(cfg.ID)},
 		pods:       coreinformers.NewPodInformer(cfg.Client, metav1.NamespaceAll, 0, nil),
 		namespaces: coreinformers.NewNamespaceInformer(cfg.Client, 0, nil),
 	}
@@ -116,7 +117,7 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 		return fmt.Errorf("list pods and namespaces: %w", listCtx.Err())
 	}
 
-	sandboxes, errRuntime := listSandboxes(ctx, s.cfg.Runtime, s.sandboxes)
+	sandboxes, errRuntime := listSandboxes(ctx, s.cfg.Runtime, s.cfg.PortOf, s.sandboxes)
 	if errRuntime == nil {
 		s.sandboxes = sandboxes
 	} else if s.sandboxes == nil {
@@ -144,21 +145,15 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 		desired = append(desired, w.plan())
 	}
 
-	repaired, err := s.table.apply(desired)
-	if repaired {
+	filterRepaired, errFilter := s.filter.apply(filter{s.cfg.Bridge, desired})
+	guardRepaired, errGuard := s.guard.apply(newGuard(s.cfg.Subnets, s.sandboxes))
+	if filterRepaired || guardRepaired {
 		s.cfg.Log.Warn("restored the rules of NetworkPolicies after another process changed them")
 	}
 
 	// The bridge is configured even after a failed write, so that the previous rules apply to it.
 	errBridge := s.filterBridge(ctx)
-	switch {
-	case err != nil:
-		return err
-	case errBridge != nil:
-		return errBridge
-	default:
-		return errRuntime
-	}
+	return cmp.Or(errFilter, errGuard, errBridge, errRuntime)
 }
 
 // matchObjects finds each sandbox's pod, or its mirror pod, in the API.

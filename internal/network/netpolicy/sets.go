@@ -79,7 +79,7 @@ func (c *content) set(set nftables.Set, elements []nftables.SetElement) *nftable
 
 	set.Table = c.table
 	set.ID = uint32(len(c.sets) + 1)
-	set.Name = fmt.Sprint("set", set.ID, c.suffix)
+	set.Name = fmt.Sprint("set", set.ID, c.suffix())
 	set.Constant = true
 	c.sets = append(c.sets, keySet{&set, elements})
 	c.index[string(identity)] = &set

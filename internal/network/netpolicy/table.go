@@ -16,13 +16,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// A table tracks the instance's nftables table.
+// A desiredState is what a table is to contain: a [filter] or a [guard].
+type desiredState interface{ render(*content) }
+
+// A table tracks one of the instance's nftables tables.
 type table struct {
-	id, bridge string
+	*nftables.Table
 	// buffer is the size of a socket's buffers. Default: socketBuffer.
 	buffer int
 
-	applied []ruleset
+	applied desiredState
 	// comments are the comments of the applied rules, by chain. They include a random revision, so they
 	// also reveal an older copy of the table that was restored with the host's saved ruleset.
 	comments map[string][][]byte
@@ -30,8 +33,12 @@ type table struct {
 	verified iptables.Generation
 }
 
-func tableOf(id string) *nftables.Table {
+func filterTable(id string) *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyINet, Name: hostfirewall.TablePrefix + id}
+}
+
+func guardTable(id string) *nftables.Table {
+	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: hostfirewall.TablePrefix + id}
 }
 
 func (t *table) dial() (*socket, error) { return dial(cmp.Or(t.buffer, socketBuffer)) }
@@ -42,13 +49,13 @@ func tableExists(id string) bool {
 		return false
 	}
 	defer s.close()
-	found, _ := s.findTable(tableOf(id)) // a write would report the error
+	found, _ := s.findTable(filterTable(id)) // a write would report the error
 	return found != nil
 }
 
 // apply writes desired to the kernel, unless it is there already. repaired is set if another process had
 // changed the table.
-func (t *table) apply(desired []ruleset) (repaired bool, err error) {
+func (t *table) apply(desired desiredState) (repaired bool, err error) {
 	if t.comments != nil && reflect.DeepEqual(desired, t.applied) {
 		generation := iptables.CurrentGeneration()
 		if generation == t.verified || t.isIntact() {
@@ -60,7 +67,8 @@ func (t *table) apply(desired []ruleset) (repaired bool, err error) {
 
 	t.comments = nil
 	t.verified = iptables.Generation{}
-	c := render(tableOf(t.id), t.bridge, rand.Text()[:8], desired)
+	c := newContent(t.Table, rand.Text()[:8])
+	desired.render(c)
 	if err := t.write(c); err != nil {
 		_ = t.prune(c.owns) // the next successful write removes what is left
 		return false, fmt.Errorf("write the nftables table %s: %w", c.table.Name, err)
@@ -89,7 +97,7 @@ func (t *table) isIntact() bool {
 		return false // the write that follows reports an error
 	}
 	defer s.close()
-	found, _ := s.findTable(tableOf(t.id))
+	found, _ := s.findTable(t.Table)
 	if found == nil || found.Flags != 0 {
 		return false
 	}
@@ -119,7 +127,7 @@ func (t *table) write(c *content) error {
 			staged = append(staged, func() error { return s.SetAddElements(set.Set, elements) })
 		}
 	}
-	for _, name := range []string{c.bridged, c.egress, c.ingress} {
+	for _, name := range c.regular {
 		staged = append(staged, func() error { s.AddChain(&nftables.Chain{Table: c.table, Name: name}); return nil })
 		for _, r := range c.rules[name] {
 			staged = append(staged, func() error { s.AddRule(r); return nil })
@@ -130,13 +138,10 @@ func (t *table) write(c *content) error {
 	}
 
 	// The base chains are never replaced, because a packet could slip through between an old and a new one.
-	for name, hook := range map[string]*nftables.ChainHook{chainForward: nftables.ChainHookForward, chainInput: nftables.ChainHookInput} {
-		chain := s.AddChain(&nftables.Chain{
-			Table: c.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook,
-			Priority: nftables.ChainPriorityFilter, Policy: new(nftables.ChainPolicyAccept),
-		})
+	for _, chain := range c.base {
+		s.AddChain(chain)
 		s.FlushChain(chain)
-		for _, r := range c.rules[name] {
+		for _, r := range c.rules[chain.Name] {
 			s.AddRule(r)
 		}
 	}
@@ -159,20 +164,19 @@ func (t *table) prune(matches func(name string) bool) error {
 	}
 	defer s.close()
 
-	own := tableOf(t.id)
-	chains, err := s.ListChainsOfTableFamily(own.Family)
+	chains, err := s.ListChainsOfTableFamily(t.Family)
 	if err != nil {
 		return err
 	}
-	sets, err := s.GetSets(own)
+	sets, err := s.GetSets(t.Table)
 	if err != nil {
 		return err
 	}
 
 	var deletions []message
 	for _, chain := range chains {
-		isBase := chain.Name == chainForward || chain.Name == chainInput
-		if chain.Table.Name == own.Name && !isBase && matches(chain.Name) {
+		isBase := chain.Hooknum != nil
+		if chain.Table.Name == t.Name && !isBase && matches(chain.Name) {
 			deletions = append(deletions, func() error { s.DelChain(chain); return nil })
 		}
 	}
@@ -185,12 +189,14 @@ func (t *table) prune(matches func(name string) bool) error {
 }
 
 // Remove deletes the rules of an instance. It must not overlap with an Enforcer's Run.
-func Remove(id string) error {
+func Remove(id string) error { return errors.Join(remove(filterTable(id)), remove(guardTable(id))) }
+
+func remove(table *nftables.Table) error {
 	s, err := dial(socketBuffer)
 	var found *nftables.Table
 	if err == nil {
 		defer s.close()
-		found, err = s.findTable(tableOf(id))
+		found, err = s.findTable(table)
 	}
 	if found != nil {
 		s.DelTable(found)

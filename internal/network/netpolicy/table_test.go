@@ -2,6 +2,7 @@ package netpolicy
 
 import (
 	"math/rand/v2"
+	"net/netip"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -23,7 +24,8 @@ const defaultBuffer = 212992
 
 // A kernel is a table in a network namespace of the test's own.
 type kernel struct {
-	t *testing.T
+	t      *testing.T
+	bridge string
 	table
 }
 
@@ -31,7 +33,7 @@ func newKernel(t *testing.T) *kernel {
 	t.Helper()
 	testenv.Need(t, "root", "nft")
 	testenv.EnterNewNetNS(t)
-	return &kernel{t, table{id: "abc123", bridge: "hf-abc123", buffer: defaultBuffer}}
+	return &kernel{t, "hf-abc123", table{Table: filterTable("abc123"), buffer: defaultBuffer}}
 }
 
 func (k *kernel) nft(args ...string) string {
@@ -45,7 +47,7 @@ func (k *kernel) nft(args ...string) string {
 
 func (k *kernel) mustApply(desired []ruleset) (repaired bool) {
 	k.t.Helper()
-	repaired, err := k.apply(desired)
+	repaired, err := k.apply(filter{k.bridge, desired})
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -77,9 +79,32 @@ func TestKernelAndNFTAcceptRandomRules(t *testing.T) {
 		k.mustApply([]ruleset{randomWorld(r, subnet4).plan(), randomWorld(r, subnet6).plan()})
 		k.nft("--file", k.save())
 	}
-	if err := Remove(k.id); err != nil {
+	if err := Remove("abc123"); err != nil {
 		t.Fatal(err)
 	}
+	if left := k.nft("list ruleset"); left != "" {
+		t.Errorf("after Remove:\n%s", left)
+	}
+}
+
+func TestNFTReadsTheGuardBack(t *testing.T) {
+	k := newKernel(t)
+	k.Table = guardTable("abc123")
+	addresses := []netip.Addr{netip.MustParseAddr("10.77.0.2"), netip.MustParseAddr("fd00:77::2")}
+	for _, senders := range [][]sender{nil, {{"veth1a2b", addresses}}} {
+		_, err := k.apply(guard{[]netip.Prefix{subnet4, subnet6}, senders})
+		testkit.Must(t, err)
+		before := k.nft("list ruleset")
+		k.nft("--file", k.save())
+		if diff := cmp.Diff(k.nft("list ruleset"), before); diff != "" {
+			t.Errorf("after a reload (-got +want):\n%s", diff)
+		}
+	}
+	if got := k.nft("list ruleset"); strings.Count(got, "chain ") != 2 || !strings.Contains(got, `"veth1a2b" . fd00:77::2`) {
+		t.Errorf("want only the last revision, with the port's addresses:\n%s", got)
+	}
+
+	testkit.Must(t, Remove("abc123"))
 	if left := k.nft("list ruleset"); left != "" {
 		t.Errorf("after Remove:\n%s", left)
 	}
@@ -156,7 +181,7 @@ func (k *kernel) addressRanges() (count int) {
 	s, err := k.dial()
 	testkit.Must(k.t, err)
 	defer s.close()
-	sets, err := s.GetSets(tableOf(k.id))
+	sets, err := s.GetSets(k.Table)
 	testkit.Must(k.t, err)
 	for _, set := range sets {
 		if !set.Interval || set.KeyType.Name == nftables.TypeInetService.Name {
@@ -180,7 +205,7 @@ func TestFailedWriteLeavesThePreviousRules(t *testing.T) {
 	}`)
 	before := k.nft("list ruleset")
 	desired := []ruleset{worldOf(largePolicy(50, 2)).plan()}
-	if _, err := k.apply(desired); err == nil {
+	if _, err := k.apply(filter{k.bridge, desired}); err == nil {
 		t.Fatal("got no error")
 	}
 	if diff := cmp.Diff(k.nft("list ruleset"), before); diff != "" {
