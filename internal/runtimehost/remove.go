@@ -44,6 +44,7 @@ func (h *Host) Stop(ctx context.Context) error {
 		h.cfg.Log.Info("stopped the container runtime", "pid", p.PID)
 	}
 
+	h.cfg.discardExits()
 	errs = append(errs, h.killRemaining(ctx))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)

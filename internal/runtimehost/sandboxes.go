@@ -31,7 +31,7 @@ func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 		Outdated: h.cfg.shimIsOutdated,
 	})
 	return []grpc.UnaryClientInterceptor{
-		h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.noteRemovals, h.trackPull,
+		h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.cfg.restoreExit, h.noteRemovals, h.trackPull,
 		h.cfg.Registries.Interceptor(h.cfg.certsDir(), h.cfg.logFile()),
 	}
 }

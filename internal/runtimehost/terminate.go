@@ -15,6 +15,7 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop containers: %w", err)
 	}
+	h.cfg.discardExits()
 	limit := time.After(grace)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
