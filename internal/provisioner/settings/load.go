@@ -111,7 +111,10 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 			err = yaml.Unmarshal(text, target.Addr().Interface())
 		}
 		root := value{key, tree, field.Type}
-		if err != nil {
+		switch line := textfile.TabIndented(text); {
+		case err != nil && tree == nil && line > 0:
+			errs = append(errs, fmt.Errorf("%s, line %d: not valid YAML: indent with spaces, not with a tab", key, line))
+		case err != nil:
 			errs = append(errs, root.explain(err))
 		}
 		for _, k := range append(root.ignoredKeys(), droppedByDecoder(key, text)...) {
