@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -75,5 +76,31 @@ func TestFailedFilesystem(t *testing.T) {
 				return nil
 			})
 		})
+	}
+}
+
+// On Linux 5.15 and 6.1 this check is the only sign of a failed ext4. It works on every kernel.
+func TestAbortedJournal(t *testing.T) {
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	dir := t.TempDir() + "/disk"
+	device := mountedLoop(t, "ext4", dir)
+	number := New().Inspect(t.Context(), device.Path).Identity.Device
+	sysfsDir := filepath.Join("/sys/fs/ext4", filepath.Base(device.Path))
+	var journals journalCheck
+	for i, test := range []struct {
+		option  string
+		aborted bool
+	}{{"errors=continue", false}, {"errors=remount-ro", true}} {
+		testkit.Must(t, unix.Mount("", dir, "", unix.MS_REMOUNT, test.option))
+		testkit.Must(t, os.WriteFile(sysfsDir+"/trigger_fs_error", []byte("test"), 0))
+		testkit.Eventually(t, "the error is counted", func() error {
+			if count := readLine(sysfsDir + "/errors_count"); count == strconv.Itoa(i) {
+				return errors.New("the count is still " + count)
+			}
+			return nil
+		})
+		if got := journals.isAborted(number, dir); got != test.aborted {
+			t.Errorf("after an error with %s: got %t, want %t", test.option, got, test.aborted)
+		}
 	}
 }

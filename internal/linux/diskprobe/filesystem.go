@@ -41,7 +41,8 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 		return nil, errors.Join(err, dir.Close())
 	}
 
-	if err := checkNotShutDown(fmt.Sprint("/proc/self/fd/", dir.Fd()), &stat); err != nil {
+	path := fmt.Sprint("/proc/self/fd/", dir.Fd())
+	if err := checkNotShutDown(path, &stat); err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 
@@ -49,7 +50,7 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	readOnly := stat.Flags&unix.ST_RDONLY != 0 || isEmergencyReadOnly(m.options)
+	readOnly := stat.Flags&unix.ST_RDONLY != 0 || v.rejectsWrites(m, path)
 	return &handle{file: dir, id: id, readOnly: readOnly, mount: m, stamp: stampOf(dir, &stat)}, nil
 }
 

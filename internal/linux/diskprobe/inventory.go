@@ -10,7 +10,7 @@
 //   - Acquire opens a volume exclusively and repeats the checks through the open descriptor. It is
 //     the only way to obtain a writable descriptor.
 //
-// The package reads /proc, /sys, the kubelet's pods directory and the volumes, and writes nothing.
+// The package reads /proc, /sys, the kubelet's pods directory and the volumes, and changes nothing.
 // In a container it needs the host's /dev and that directory; it sees all of the host's mounts only
 // if it shares the host's PID namespace. The kernel rejects the exclusive open of a mounted device
 // either way.
@@ -94,8 +94,9 @@ type Inventory struct {
 	calls   fscall.Tracker
 	timeout time.Duration
 	// scans maps a directory to the []*stampedEntry of its last scan.
-	scans  sync.Map
-	mounts mountCache
+	scans    sync.Map
+	mounts   mountCache
+	journals journalCheck
 	// lastView is the view of the latest Scan or Inspect. Probe shares it, so that a
 	// thousand new volumes do not read the same tables a thousand times.
 	lastView atomic.Pointer[view]
@@ -221,6 +222,7 @@ type view struct {
 	// liveMounts has the present mount table, which may be newer than the result of mounts.
 	liveMounts *mountCache
 	media      *mediaCache
+	journals   *journalCheck
 
 	// Each of these functions reads a table on its first call, and then returns the same result.
 	pods       func() (podVolumes, error)
@@ -241,6 +243,7 @@ func (inv *Inventory) newView() *view {
 		mounts:     sync.OnceValues(inv.mounts.get),
 		liveMounts: &inv.mounts,
 		media:      inv.media,
+		journals:   &inv.journals,
 		hostMounts: sync.OnceValue(hostMounts),
 		serials:    sync.OnceValue(countSerials),
 		loops:      sync.OnceValue(loopsByDevice),

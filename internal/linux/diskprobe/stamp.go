@@ -105,6 +105,6 @@ func (v *view) isUnchanged(e *stampedEntry) bool {
 		return false
 	}
 	m := table.byID[e.stamp.mount]
-	hasFailed := !e.ReadOnly && isEmergencyReadOnly(m.options)
+	hasFailed := !e.ReadOnly && v.rejectsWrites(m, e.Path)
 	return !hasFailed && escape(m.root) == id.Root // the source of a bind mount can be renamed or deleted
 }
