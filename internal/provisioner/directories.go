@@ -30,6 +30,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		PVsAsOf:           p.watchedPVs,
 		Events:            p.recorder,
 		Registerer:        p.cfg.Registerer,
+		Conditions:        p.metrics.Conditions,
 		Log:               p.cfg.Log,
 	})
 	if err != nil {

@@ -36,6 +36,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
 )
 
 const (
@@ -79,6 +80,8 @@ type Config struct {
 	// pressure. Default: the kubelet's.
 	EvictionThreshold func(size int64) int64
 	Events            record.EventRecorder
+	// Conditions exports which PersistentVolumes need attention.
+	Conditions telemetry.Conditions
 	// Registerer may be nil, which disables metrics.
 	Registerer prometheus.Registerer
 	Log        *slog.Logger
@@ -104,6 +107,8 @@ type Provisioner struct {
 	reported    map[string]string // the last reported error, by volume
 	published   map[string]int64  // the capacity last published to the scheduler, in bytes by class
 	refreshedAt time.Time
+	// conditions are the exported conditions, by volume.
+	conditions map[string]telemetry.VolumeCondition
 	// capacities has the node's CSIStorageCapacity objects by name, as last written. It is nil if they must be listed.
 	capacities map[string]*storagev1.CSIStorageCapacity
 	// blockers maps a host path to the PersistentVolume that checkUnshared last found sharing its storage.
@@ -310,6 +315,8 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	var entries []lifecycle.Status
 	warnings := p.spaceWarnings(ctx, volumes)
 	p.hasSpaceWarning = len(warnings) > 0
+	readOnly := p.readOnlyVolumes(ctx, pools)
+	conditions := map[string]telemetry.VolumeCondition{}
 	for _, v := range volumes {
 		s := decide(v)
 		if p.cfg.NoErase && s.erases() {
@@ -331,6 +338,13 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 			}
 		}
 		status := v.status(s, err, p.tenancy)
+		switch {
+		case readOnly[v] && s != markStale && s != report:
+			p.markReadOnly(v, &status)
+			conditions[v.name] = telemetry.VolumeCondition{Class: status.Class, PV: status.PV, Reason: lifecycle.ReasonReadOnly}
+		case err != nil && v.pv != nil:
+			conditions[v.name] = telemetry.VolumeCondition{Class: status.Class, PV: status.PV, Reason: v.failureReason(s)}
+		}
 		if warning, ok := warnings[v]; ok && status.Code == "" && err == nil {
 			warning.addTo(&status)
 		}
@@ -339,6 +353,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 
 	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
+	p.setConditions(conditions)
 	left := map[string]int64{}        // the available bytes, by class
 	publishable := map[string]int64{} // the bytes to publish, by class or alias
 	for _, pool := range pools {

@@ -34,12 +34,8 @@ func (p *Provisioner) reportFailure(s step, v *volume, err error) {
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonProvisionFailed, err.Error())
 	case s == expand:
 		p.cfg.Events.Event(v.claim, corev1.EventTypeWarning, reasonResizeFailed, err.Error())
-	case s == markStale:
-		p.warn(v, lifecycle.ReasonStale, err)
-	case s == report:
-		p.warn(v, lifecycle.ReasonVanished, err)
-	case v.pv != nil && reclaimable(v.pv):
-		p.warn(v, lifecycle.ReasonFailedDelete, err)
+	case v.failureReason(s) != "":
+		p.warn(v, v.failureReason(s), err)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
 )
 
 // A report is the published status of a path. The zero report means that there is no volume.
@@ -81,6 +82,10 @@ func (r report) diskIsMissing() bool {
 	return r.pv != nil && slices.Contains([]string{lifecycle.ReasonVanished, lifecycle.ReasonReplaced, lifecycle.ReasonLost}, r.event)
 }
 
+func (r report) condition() telemetry.VolumeCondition {
+	return telemetry.VolumeCondition{Class: r.Class, PV: r.PV, Reason: r.event}
+}
+
 // publish stores an outcome. It emits an event only when the outcome has changed.
 func (r *Reconciler) publish(path string, out outcome) {
 	r.mu.Lock()
@@ -105,6 +110,7 @@ func (r *Reconciler) publish(path string, out outcome) {
 
 	r.cfg.Metrics.StatusChanged(old.Status, out.Status)
 	r.cfg.Metrics.DiskMissing.Update(old.Status, out.Status, out.diskIsMissing())
+	r.cfg.Metrics.Conditions.Update(old.condition(), out.condition())
 	r.cfg.Metrics.WipePending.Update(old.Status, out.Status, out.wipeIsDue())
 	switch {
 	case out.event == "", out.event == old.event && out.Reason == old.Reason && out.Hint == old.Hint:

@@ -29,6 +29,8 @@ type Metrics struct {
 	PodsVisible prometheus.Gauge
 	// DiskMissing marks the PVs whose disk is gone or replaced, and WipePending those that wait for their wipe.
 	DiskMissing, WipePending Condition
+	// Conditions has the condition of each PV, of a disk or of a directory.
+	Conditions Conditions
 
 	capacity, volumes, volumeBytes                              *prometheus.GaugeVec
 	discovered, deleted, deleteFailed, requests, requestsFailed *prometheus.CounterVec
@@ -68,6 +70,7 @@ func New(to prometheus.Registerer) *Metrics {
 
 		DiskMissing: Condition{gauge("holdfast_provisioner_disk_missing", "1 for a PV whose path leads to no disk or to another disk.", "class", "persistentvolume")},
 		WipePending: Condition{gauge("holdfast_provisioner_wipe_pending", "1 for a released PV until its disk is wiped.", "class", "persistentvolume")},
+		Conditions:  Conditions{gauge("holdfast_provisioner_volume_condition", "1 for a PV that needs attention, with the reason of its event.", "class", "persistentvolume", "condition")},
 	}
 	m.ConfigValid.Set(1)
 	m.PodsVisible.Set(1)
@@ -84,6 +87,23 @@ func (c Condition) Update(from, to lifecycle.Status, holds bool) {
 	}
 	if holds {
 		c.gauge.WithLabelValues(to.Class, to.PV).Set(1)
+	}
+}
+
+// A VolumeCondition says why a PV needs attention. Reason is the reason of the event, or "" if it needs none.
+type VolumeCondition struct{ Class, PV, Reason string }
+
+// Conditions is a gauge that has a series for each PV that needs attention. The zero value exports nothing.
+type Conditions struct{ gauge *prometheus.GaugeVec }
+
+// Update replaces the condition of a volume.
+func (c Conditions) Update(from, to VolumeCondition) {
+	if c.gauge == nil || from == to {
+		return
+	}
+	c.gauge.DeleteLabelValues(from.Class, from.PV, from.Reason)
+	if to.PV != "" && to.Reason != "" {
+		c.gauge.WithLabelValues(to.Class, to.PV, to.Reason).Set(1)
 	}
 }
 

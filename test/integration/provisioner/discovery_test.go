@@ -117,6 +117,7 @@ func testDeadDisk(t *testing.T, c *Cluster) {
 	testkit.Must(t, os.Remove(n.Path("disk")))
 	n.AwaitEvent(pv.Spec.ClaimRef.Name, "VolumeVanished", "attach or mount its disk again")
 	n.awaitMetric("holdfast_provisioner_disk_missing" + series)
+	n.awaitMetric("holdfast_provisioner_volume_condition" + strings.Replace(series, ",", `,condition="VolumeVanished",`, 1))
 
 	n.Release(pv)
 	n.AwaitEvent(pv.Name, "VolumeVanished", "its claim is gone, so delete its PersistentVolume")
@@ -124,7 +125,7 @@ func testDeadDisk(t *testing.T, c *Cluster) {
 
 	n.Delete(pv)
 	n.Await("the alerts end", func() bool {
-		count, err := testutil.GatherAndCount(n.Metrics, "holdfast_provisioner_disk_missing", "holdfast_provisioner_wipe_pending")
+		count, err := testutil.GatherAndCount(n.Metrics, "holdfast_provisioner_disk_missing", "holdfast_provisioner_wipe_pending", "holdfast_provisioner_volume_condition")
 		return err == nil && count == 0
 	})
 	n.addDevice("disk")

@@ -22,6 +22,17 @@ spec:
           annotations:
             summary: The disk of a PersistentVolume is dead, missing or replaced.
             description: Run "kubectl describe pv {{`{{ $labels.persistentvolume }}`}}" for the cause and the remedy.
+        - alert: LocalVolumeFailed
+          expr: >-
+            max by (class, persistentvolume, condition) (holdfast_provisioner_volume_condition{ {{- $series -}}
+            ,condition=~"Volume(ReadOnly|Vanished|Unidentified|Stale|Shrunk|SyncFailed)"})
+            unless on (persistentvolume) holdfast_provisioner_disk_missing{ {{- $series -}} }
+            unless on (persistentvolume) holdfast_provisioner_wipe_pending{ {{- $series -}} }
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: A PersistentVolume accepts no writes, or does not lead to its data.
+            description: Run "kubectl describe pv {{`{{ $labels.persistentvolume }}`}}" for the cause and the remedy.
         - alert: LocalVolumeWipeStuck
           expr: >-
             max by (class, persistentvolume) (holdfast_provisioner_wipe_pending{ {{- $series -}} })

@@ -11,6 +11,14 @@ tests:
         values: 1x3 stale
       - series: holdfast_provisioner_disk_missing{namespace="default",service="other",class="hdd",persistentvolume="of-another-release"}
         values: 1x400
+      - series: holdfast_provisioner_volume_condition{namespace="default",service="own",class="nvme",persistentvolume="failed",condition="VolumeReadOnly"}
+        values: 1x300 stale
+      - series: holdfast_provisioner_volume_condition{namespace="default",service="own",class="nvme",persistentvolume="dead",condition="VolumeVanished"}
+        values: 1x300 stale
+      - series: holdfast_provisioner_volume_condition{namespace="default",service="own",class="nvme",persistentvolume="slow",condition="VolumeUnidentified"}
+        values: 1x300 stale
+      - series: holdfast_provisioner_volume_condition{namespace="default",service="own",class="nvme",persistentvolume="larger",condition="VolumeGrown"}
+        values: 1x300 stale
       # The provisioner restarts during this wipe.
       - series: holdfast_provisioner_wipe_pending{namespace="default",service="own",pod="a",class="nvme",persistentvolume="stuck"}
         values: 1x100 stale
@@ -27,6 +35,14 @@ tests:
             exp_annotations:
               summary: The disk of a PersistentVolume is dead, missing or replaced.
               description: Run "kubectl describe pv dead" for the cause and the remedy.
+      - {alertname: LocalVolumeFailed, eval_time: 3m}
+      - alertname: LocalVolumeFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, class: nvme, persistentvolume: failed, condition: VolumeReadOnly}
+            exp_annotations:
+              summary: A PersistentVolume accepts no writes, or does not lead to its data.
+              description: Run "kubectl describe pv failed" for the cause and the remedy.
       - {alertname: LocalVolumeWipeStuck, eval_time: 5h}
       - alertname: LocalVolumeWipeStuck
         eval_time: 6h5m
