@@ -23,10 +23,10 @@ func HasLeftClaim(pv *v1.PersistentVolume) bool {
 	return last != "" && last != string(claimUID(pv))
 }
 
-// CheckFilesystem returns an error if the device of pv does not have the claim's filesystem. recorded is the
+// checkFilesystem returns an error if the device of pv does not have the claim's filesystem. recorded is the
 // identity in the PV's annotation, and found that of the device at its path. For a disk without a serial
 // number, the filesystem's UUID is the only evidence that outlasts a reboot.
-func CheckFilesystem(pv *v1.PersistentVolume, recorded, found diskprobe.Identity) error {
+func checkFilesystem(pv *v1.PersistentVolume, recorded, found diskprobe.Identity) error {
 	want, annotated := pv.Annotations[AnnFilesystemUUID]
 	switch isSameDisk := recorded.Compare(found) == diskprobe.Same; {
 	case !annotated && !isSameDisk:
@@ -46,20 +46,4 @@ func CheckFilesystem(pv *v1.PersistentVolume, recorded, found diskprobe.Identity
 		"if disks have changed places, point the path at the disk which blkid lists with the first UUID; "+
 		"only if you have erased or formatted the disk on purpose, annotate the PersistentVolume with %s=%s, and replace any pod that waits",
 		pv.Name, want, has, AnnFilesystemUUID, found.FilesystemUUID)
-}
-
-// CheckOwner returns an error if, by the records, the disk found at the path of pv has another claim's data.
-// It covers a PV that has no filesystem yet, of which [CheckFilesystem] can say nothing.
-func CheckOwner(pv *v1.PersistentVolume, found diskprobe.Identity, records []DiskRecord) (err error) {
-	for _, r := range records {
-		switch {
-		case !r.Identity.Resembles(found):
-		case r.Describes(pv) || r.ClaimUID != "" && r.ClaimUID == claimUID(pv):
-			return nil // Any other record is that of a clone.
-		case r.Phase == PhaseUsed && r.ClaimUID != "":
-			err = fmt.Errorf("the path of PersistentVolume %s leads to %s, which has another claim's data and was at %s: "+
-				"if disks have changed places, point each path at its own disk again", pv.Name, found.Describe(), r.Path)
-		}
-	}
-	return err
 }

@@ -44,7 +44,7 @@ func TestCheckFilesystem(t *testing.T) {
 		if test.raw {
 			pv.Spec.VolumeMode = new(v1.PersistentVolumeBlock)
 		}
-		if err := CheckFilesystem(pv, test.recorded, test.found); (err != nil) != test.wantErr {
+		if err := checkFilesystem(pv, test.recorded, test.found); (err != nil) != test.wantErr {
 			t.Errorf("%s: got %v, want an error: %v", name, err, test.wantErr)
 		}
 	}
@@ -58,11 +58,11 @@ func TestCheckFilesystemForNextClaim(t *testing.T) {
 	recorded := diskprobe.Identity{Kind: diskprobe.Block, Boot: "1", Sequence: "1", FilesystemUUID: "a"}
 
 	erased := diskprobe.Identity{Kind: diskprobe.Block, Boot: "1", Sequence: "1"}
-	if err := CheckFilesystem(pv, recorded, erased); err != nil {
+	if err := checkFilesystem(pv, recorded, erased); err != nil {
 		t.Errorf("the disk was erased: got %v", err)
 	}
 	other := diskprobe.Identity{Kind: diskprobe.Block, Boot: "2", Sequence: "1", FilesystemUUID: "b"}
-	if err := CheckFilesystem(pv, recorded, other); err == nil {
+	if err := checkFilesystem(pv, recorded, other); err == nil {
 		t.Error("disks have changed places: got no error")
 	}
 }
@@ -94,7 +94,7 @@ func TestCheckOwner(t *testing.T) {
 		"its claim's disk, under an old PV":  {disk("2", "1", "a"), []DiskRecord{used("new", disk("1", "1", "a"))}, false},
 		"upstream's provisioner, no records": {disk("2", "1", "a"), nil, false},
 	} {
-		if err := CheckOwner(pv, test.found, test.records); (err != nil) != test.wantErr {
+		if err := checkOwner(pv, test.found, test.records); (err != nil) != test.wantErr {
 			t.Errorf("%s: got %v, want an error: %v", name, err, test.wantErr)
 		}
 	}

@@ -23,6 +23,9 @@ const (
 	// a bound PV. Unlike the disk's identity, it follows a change only between two claims. An operator empties
 	// it to accept another filesystem.
 	AnnFilesystemUUID = "holdfast.dev/filesystem-uuid"
+	// AnnSkipIdentityCheck, set to "true" by an operator, lets the claim continue on whatever volume
+	// is at the PV's path.
+	AnnSkipIdentityCheck = "holdfast.dev/skip-identity-check"
 
 	annBoundByController = "pv.kubernetes.io/bound-by-controller"
 )

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -51,10 +52,25 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 
 	id := v.describeDevice(stat.Rdev)
 	id.Size = size
+	id.Address = address(blockdev.Whole(stat.Rdev))
+	if !id.hasUniqueSerial() {
+		id.HasData, err = readCached(v.media, stat.Rdev, "head", func() (bool, error) { return beginsWithData(file, size) })
+		if err != nil {
+			return Identity{}, err
+		}
+	}
 	id.FilesystemUUID, err = readCached(v.media, stat.Rdev, "filesystem UUID", func() (string, error) {
 		return blockdev.FilesystemUUID(blockdev.DirectReader{File: file}, size)
 	})
 	return id, err
+}
+
+// beginsWithData reports whether a device has anything but zeros where most formats have their header.
+func beginsWithData(file *os.File, size int64) (bool, error) {
+	const headSize = 128 << 10
+	head := make([]byte, min(headSize, size))
+	_, err := blockdev.DirectReader{File: file}.ReadAt(head, 0)
+	return slices.Max(head) != 0, err
 }
 
 // readableSize returns the size of a device in bytes. It reads the last byte, because a failed disk

@@ -35,6 +35,12 @@ type Identity struct {
 	Start         string `json:"start,omitempty"` // the first sector of a partition
 	PartitionUUID string `json:"partitionUUID,omitempty"`
 
+	// Address is, for Block, where the disk is attached: its position on the bus, the name and inode of a loop
+	// device's file, or a device-mapper name. It outlasts a reboot, but another disk can take it.
+	Address string `json:"address,omitempty"`
+	// HasData indicates that the device's first bytes are not all zero. It is set only without a unique Serial.
+	HasData bool `json:"hasData,omitempty"`
+
 	// FilesystemUUID is, for Block, the UUID of the filesystem on the device. The tenant, which is the
 	// application that uses the volume, has created that filesystem.
 	FilesystemUUID string `json:"filesystemUUID,omitempty"`
@@ -76,6 +82,39 @@ func (id Identity) Resembles(now Identity) bool {
 	return match == Same || match == Unknown && agree(id.FilesystemUUID, now.FilesystemUUID) && !conflict(id.Serial, now.Serial)
 }
 
+// InPlace reports whether now is a device at the recorded address, and nothing else tells whether it is the
+// recorded device. That is enough to give it to a pod, but permits no wipe.
+func (id Identity) InPlace(now Identity) bool {
+	hasLostData := id.HasData && !now.HasData && !now.hasUniqueSerial()
+	hasLostFilesystem := id.FilesystemUUID != "" && id.FilesystemUUID != now.FilesystemUUID
+	return agree(id.Address, now.Address) && id.MayBe(now) && !hasLostData && !hasLostFilesystem
+}
+
+// MayBe reports whether now is a device that is neither proven to be the recorded device, nor has another serial
+// number, nor is too small.
+func (id Identity) MayBe(now Identity) bool {
+	return id.Kind == Block && id.Compare(now) == Unknown && !conflict(id.Serial, now.Serial) && now.Size >= id.Size
+}
+
+// MayBeOn reports whether a wipe of other could erase the recorded volume, for all that the identities show.
+func (id Identity) MayBeOn(other Identity) bool {
+	switch {
+	case id.Compare(other) != Different:
+		return true
+	case id.Kind != other.Kind: // a device, and a mount of its filesystem
+		return agree(id.FilesystemUUID, other.FilesystemUUID) || agree(id.Serial, other.Serial)
+	}
+	isPartitionAndDisk := id.Kind == Block && id.Start != "" && other.Start == ""
+	return isPartitionAndDisk && !conflict(id.Serial, other.Serial)
+}
+
+// SurvivesReboot reports whether a device can be recognized after a reboot, whatever a tenant writes to it.
+func (id Identity) SurvivesReboot() bool {
+	return id.hasUniqueSerial() || id.PartitionUUID != "" || id.Address != ""
+}
+
+func (id Identity) hasUniqueSerial() bool { return id.Serial != "" && !id.SharedSerial }
+
 func (id Identity) compareDevice(now Identity) Match {
 	// Tenants and cleaners change the filesystem UUID, so it can support a match but never refute
 	// one. UUIDs are also copied when a disk is cloned.
@@ -93,7 +132,7 @@ func (id Identity) compareDevice(now Identity) Match {
 		return Same
 	case id.Volatile:
 		return Different
-	case sameUUID && conflict(id.Boot, now.Boot):
+	case sameUUID && (conflict(id.Boot, now.Boot) || agree(id.Address, now.Address)):
 		return Same
 	}
 	return Unknown
@@ -177,6 +216,12 @@ func (id Identity) Describe() string {
 		}
 	}
 	add("serial", id.Serial)
+	if id.Address != "" && !id.hasUniqueSerial() {
+		add("address", id.Address)
+		if !id.HasData {
+			facts = append(facts, "begins with zeros")
+		}
+	}
 	add("partition UUID", id.PartitionUUID)
 	add("filesystem UUID", id.FilesystemUUID)
 	if id.FilesystemUUID == "" {

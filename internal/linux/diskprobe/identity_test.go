@@ -19,6 +19,7 @@ func TestCompare(t *testing.T) {
 	)
 	serial := func(s string) change { return func(id *Identity) { id.Serial = s } }
 	uuid := func(s string) change { return func(id *Identity) { id.FilesystemUUID = s } }
+	at := func(s string) change { return func(id *Identity) { id.Address = s } }
 	partition := func(start, uuid string) change {
 		return func(id *Identity) { id.Start, id.PartitionUUID = start, uuid }
 	}
@@ -45,6 +46,9 @@ func TestCompare(t *testing.T) {
 		{"no serial, same filesystem after a reboot", with(bare, uuid("u")), []change{reboot, replug}, Same},
 		{"no serial, same partition after a reboot", with(bare, partition("8", "p")), []change{reboot, replug}, Same},
 		{"no serial, perhaps a clone", with(bare, uuid("u")), []change{replug}, Unknown},
+		{"no serial, same address", with(bare, at("a")), []change{reboot}, Unknown},
+		{"no serial, another address", with(bare, at("a")), []change{reboot, at("b")}, Unknown},
+		{"no serial, same address and filesystem", with(bare, at("a"), uuid("u")), []change{replug}, Same},
 		{"one of two with one serial", disk, []change{replug, shared}, Unknown},
 		{"a twin was plugged in", disk, []change{shared}, Same},
 		{"another partition", with(disk, partition("8", "")), []change{partition("16", "")}, Different},
@@ -66,6 +70,49 @@ func TestCompare(t *testing.T) {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestInPlace(t *testing.T) {
+	recorded := Identity{Kind: Block, Size: 100, Boot: "first", Address: "a", HasData: true}
+	for name, test := range map[string]struct {
+		change func(*Identity)
+		want   bool
+	}{
+		"unchanged":             {func(*Identity) {}, true},
+		"grown":                 {func(id *Identity) { id.Size++ }, true},
+		"formatted":             {func(id *Identity) { id.FilesystemUUID = "u" }, true},
+		"given a serial number": {func(id *Identity) { id.Serial, id.HasData = "A", false }, true},
+		"at another address":    {func(id *Identity) { id.Address = "b" }, false},
+		"smaller":               {func(id *Identity) { id.Size-- }, false},
+		"blank":                 {func(id *Identity) { id.HasData = false }, false},
+		"a partition":           {func(id *Identity) { id.Start = "8" }, false},
+	} {
+		now := recorded
+		now.Boot = "second"
+		test.change(&now)
+		if got := recorded.InPlace(now); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
+}
+
+func TestMayBeOn(t *testing.T) {
+	disk := Identity{Kind: Block, Serial: "A", FilesystemUUID: "u"}
+	for name, test := range map[string]struct {
+		recorded, other Identity
+		want            bool
+	}{
+		"a disk without a serial number": {disk, Identity{Kind: Block}, true},
+		"another serial number":          {disk, Identity{Kind: Block, Serial: "B"}, false},
+		"a mount of its filesystem":      {disk, Identity{Kind: Filesystem, FilesystemUUID: "u"}, true},
+		"a mount of another filesystem":  {disk, Identity{Kind: Filesystem, FilesystemUUID: "v"}, false},
+		"the disk of a partition":        {Identity{Kind: Block, Serial: "A", Start: "8"}, disk, true},
+		"a partition of another disk":    {Identity{Kind: Block, Serial: "B", Start: "8"}, disk, false},
+	} {
+		if got := test.recorded.MayBeOn(test.other); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
 	}
 }
 

@@ -177,24 +177,22 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 	return place{path: path}, err
 }
 
-// checkIdentity applies the kubelet's rule for mounting a disk: it must not be provably another
-// disk, or have another filesystem.
+// checkIdentity applies the kubelet's rule for mounting a disk.
 func checkIdentity(ctx context.Context, v *Volume) error {
-	want, err := diskprobe.ParseIdentity(v.pv.Annotations[diskprobe.Annotation])
-	if err != nil || v.pv.Annotations["holdfast.dev/skip-identity-check"] == "true" {
-		return nil // a PersistentVolume that a user created has no identity
+	want, ok := localvolume.RecordedIdentity(v.pv)
+	if !ok {
+		return nil
 	}
 	found := diskprobe.New().Inspect(ctx, v.Path)
 	if found.Err != nil {
 		return fmt.Errorf("%s: %w", v.Path, found.Err)
 	}
-	// The identity of a disk in memory changes with every boot.
-	bothVolatile := want.Volatile && found.Identity.Volatile
-	if want.Compare(found.Identity) == diskprobe.Different && !bothVolatile {
+	err := localvolume.CheckDisk(v.pv, want, found.Identity, localvolume.ReadDiskRecords)
+	if errors.Is(err, localvolume.ErrOtherDisk) {
 		return fmt.Errorf("PersistentVolume %s was created for %s, but %s is %s: put the volume back; or, if it is lost, %s",
 			v.pv.Name, want.Describe(), v.Path, found.Identity.Describe(), newDiskRemedy(v))
 	}
-	return localvolume.CheckFilesystem(v.pv, want, found.Identity)
+	return err
 }
 
 // newDiskRemedy says how a claim gets the disk that has replaced the claim's original disk.

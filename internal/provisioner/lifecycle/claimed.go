@@ -109,7 +109,10 @@ func released(f Facts) Step {
 		}
 	}
 
-	if f.SharedRetained {
+	switch {
+	case f.SharedRetained && f.Unaccounted != "":
+		return poll(rest(StateFailed, ReasonFailedDelete, "not wiped: %s", unaccounted(f)))
+	case f.SharedRetained:
 		return rest(StateHeld, ReasonPreserved, "may contain data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
 	}
 	return clean(f, StateReleased)
@@ -122,6 +125,8 @@ func clean(f Facts, waiting State) Step {
 	switch {
 	case f.Entry.ReadOnly:
 		return rest(StateFailed, ReasonFailedDelete, "not wiped: %v", diskprobe.ErrReadOnly)
+	case f.Record.Unproven:
+		return unidentified(f)
 	case f.CheckErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
 	case f.ConflictsErr != nil:

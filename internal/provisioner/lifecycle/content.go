@@ -15,7 +15,12 @@ import (
 func byContent(f Facts) Step {
 	r := f.record()
 	policy, why := contentPolicy(f)
+	isKnownBlank := policy == settings.Offer && (f.Findings.Empty || r.Proof != nil)
 	switch {
+	case f.Unaccounted != "" && !isKnownBlank:
+		return rest(StateInUse, ReasonNotOffered, "%s", unaccounted(f))
+	case f.isAnonymousRawDevice() && !r.dirty():
+		return rest(StateFailed, ReasonNotOffered, anonymous)
 	case policy == settings.Wipe:
 		return save(r.wiping(f.Entry.Identity))
 	case policy == settings.Hold && f.WipeRequested:

@@ -21,11 +21,11 @@ func Decide(f Facts) Step {
 
 // withPV decides about a volume whose PV is not stale. It first brings the record up to date.
 func withPV(f Facts) Step {
-	problem, mismatched := mismatch(f.Entry, expectedIdentity(f))
+	problem, mismatched := mismatch(f, expectedIdentity(f))
 	// An operator may request the wipe of a released volume that cannot be identified, but not of a
 	// volume that is provably another.
 	mayBeOwnVolume := !mismatched || problem.Reason == ReasonUnidentified
-	wipeGranted := f.WipeRequested && localpv.Reclaimable(f.PV) && mayBeOwnVolume
+	wipeGranted := f.WipeRequested && localpv.Reclaimable(f.PV) && mayBeOwnVolume && f.Unaccounted == ""
 	isInUseByClaim := f.claimed() && !wipeGranted && !mismatched
 	if isInUseByClaim && mustRecheckAtBinding(f) && f.Findings == nil {
 		return Step{Action: Recheck}
@@ -113,6 +113,8 @@ func withoutPV(f Facts) Step {
 		// In these cases the record alone decides.
 	case f.recorded() && !reflect.DeepEqual(r, f.Record):
 		return save(r)
+	case r.Phase == PhaseWiping && r.Unproven && f.WipeRequested && f.Unaccounted == "":
+		return save(r.surrendered(f.Entry.Identity))
 	case r.Phase == PhaseWiping:
 		return clean(f, StateInUse)
 	case r.Recoverable() && f.Claim != nil && !f.WipeRequested:

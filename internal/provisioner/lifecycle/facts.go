@@ -81,6 +81,8 @@ type Sharing struct {
 	// Lookalike is the last path of a recorded volume that may contain data, and that this new entry
 	// cannot be distinguished from.
 	Lookalike string
+	// Unaccounted names a PV with a claim's data whose disk is not at its path, and may be this entry.
+	Unaccounted string
 	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
 	WasExposed bool
 	// SharedRetained is set if, in addition, that claim's data is to be retained.

@@ -1,6 +1,8 @@
 package lifecycle
 
 import (
+	"fmt"
+
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -63,19 +65,63 @@ func firstIdentity(f Facts) diskprobe.Identity {
 	return f.Entry.Identity
 }
 
-// mismatch reports true unless entry is provably the recorded volume. The step then describes the
+// mismatch reports true unless f.Entry is provably the recorded volume. The step then describes the
 // problem: the volume has vanished, cannot be identified, or was replaced.
-func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
-	if entry.Err != nil {
-		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true
+func mismatch(f Facts, recorded diskprobe.Identity) (Step, bool) {
+	if f.Entry.Err != nil {
+		return rest(StateVanished, ReasonVanished, "%v", f.Entry.Err), true
 	}
-	switch match := recorded.Compare(entry.Identity); {
-	case recorded == diskprobe.Identity{} || match == diskprobe.Unknown:
-		return rest(StateFailed, ReasonUnidentified,
-			"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
+	found := f.Entry.Identity
+	change := fmt.Sprintf("was %s and is now %s", recorded.Describe(), found.Describe())
+	remedy := "put the volume back; if it is lost, delete the claim and then its PersistentVolume"
+	if stateOf(f.PV) != StateBound {
+		remedy = "put the volume back, or delete its PersistentVolume"
+	}
+	switch match := recorded.Compare(found); {
+	case match == diskprobe.Same:
+		return Step{}, false
 	case match == diskprobe.Different:
-		return rest(StateFailed, ReasonReplaced,
-			"was %s and is now %s; put the volume back, or delete its PersistentVolume", recorded.Describe(), entry.Identity.Describe()), true
+		return rest(StateFailed, ReasonReplaced, "%s; %s", change, remedy), true
+	case localpv.Reclaimable(f.PV):
+		return unidentified(f), true
+	case stateOf(f.PV) == StateBound && recorded.MayBe(found):
+		return rest(StateFailed, ReasonUnidentified, "%s, which may be another disk; if it is the claim's disk, annotate the PersistentVolume with %s=true "+
+			"until this warning ends; otherwise %s", change, localpv.AnnSkipIdentityCheck, remedy), true
 	}
-	return Step{}, false
+	return rest(StateFailed, ReasonUnidentified,
+		"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", found.Describe()), true
 }
+
+// unidentified returns the step for a volume whose wipe is due, if its identity is not proven.
+func unidentified(f Facts) Step {
+	if f.Unaccounted != "" {
+		return poll(rest(StateFailed, ReasonUnidentified, "not wiped: %s", unaccounted(f)))
+	}
+	step := poll(rest(StateFailed, ReasonUnidentified,
+		"not wiped: nothing proves that %s is the volume that was offered%s if it is", f.Entry.Identity.Describe(), wipeAdvice))
+	if !f.Node.Standalone {
+		step.Hint = f.Node.wipeHint(f.Path)
+	}
+	return step
+}
+
+// unaccounted is the status of a volume that is not wiped because of f.Unaccounted.
+func unaccounted(f Facts) string {
+	return fmt.Sprintf("may be the missing disk of PersistentVolume %s; put that disk back at its path or, if it is lost, "+
+		"delete the claim and then that PersistentVolume", f.Unaccounted)
+}
+
+// isAnonymousRawDevice reports whether the volume is a raw device that could not be told from others after a reboot.
+// The data of a volatile device does not last that long.
+func (f Facts) isAnonymousRawDevice() bool {
+	mode := f.Class.VolumeMode
+	if f.PV != nil {
+		mode = localpv.Mode(f.PV)
+	}
+	id := f.Entry.Identity
+	return mode == v1.PersistentVolumeBlock && id.Kind == diskprobe.Block && !id.Volatile && !id.SurvivesReboot()
+}
+
+// anonymous is the status of a volume for which isAnonymousRawDevice is true.
+const anonymous = "has no serial number, UUID or bus address, so a claim could get another's disk after a reboot; " +
+	"give it a serial number, or create a GPT partition on it and link that instead"

@@ -165,6 +165,9 @@ var changes = map[string]func(*Facts){
 		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Filesystem: "ext4", Digest: "ext4"}
 	},
 	"root":        func(f *Facts) { f.Findings.Hazards = []diskprobe.Hazard{{Kind: diskprobe.SystemDisk}} },
+	"unproven":    func(f *Facts) { f.Record.Unproven = true },
+	"unaccounted": func(f *Facts) { f.Unaccounted = "other" },
+	"no-id":       func(f *Facts) { f.Entry.Identity.Serial, f.Record.Identity.Serial = "", "" },
 	"lookalike":   func(f *Facts) { f.Lookalike = "/other" },
 	"exposed":     func(f *Facts) { f.WasExposed = true },
 	"shared":      func(f *Facts) { f.Conflicts = []Conflict{{PV: newPV("Bound", "Delete", "2")}} },
@@ -296,6 +299,28 @@ func TestDecide(t *testing.T) {
 		"released pool":       "rest failed VolumeFailedDelete",
 		"released was-shared": "rest has data VolumePreserved",
 		"wiping pod":          "rest in use VolumeInUse",
+
+		"no-id":                      "create offered",
+		"no-id block-class":          "rest failed VolumeNotOffered",
+		"no-id block-class volatile": "create offered",
+		"no-id available block-pv":   "withdraw offered VolumeWithdrawn",
+		"no-id bound block-pv":       "rest bound",
+
+		"bound unproven":              "rest bound",
+		"released unproven":           "rest failed VolumeUnidentified",
+		"released unproven requested": "clean cleaning",
+		"wiping unproven":             "rest failed VolumeUnidentified",
+		"wiping unproven requested":   "clean cleaning",
+		"unsure unproven":             "rest failed VolumeUnidentified",
+
+		"unaccounted":                              "create offered",
+		"unaccounted ext4 requested":               "rest in use VolumeNotOffered",
+		"unaccounted ext4 Wipe allow-all":          "rest in use VolumeNotOffered",
+		"unaccounted ext4 Offer allow-all":         "rest in use VolumeNotOffered",
+		"unaccounted lookalike requested":          "rest in use VolumeNotOffered",
+		"unaccounted released anonymous requested": "rest failed VolumeUnidentified",
+		"unaccounted released unproven requested":  "rest failed VolumeUnidentified",
+		"unaccounted wiping unproven requested":    "rest failed VolumeUnidentified",
 
 		"clean written":         held,
 		"clean rebooted":        "create offered",

@@ -67,6 +67,8 @@ func withdrawalReason(f Facts) string {
 		return unwritable
 	case f.Record.Preserve != "":
 		return f.Record.Preserve
+	case f.isAnonymousRawDevice() && f.Record.Phase == PhaseOffered:
+		return anonymous
 	case f.OldHostname && f.Record.Phase == PhaseOffered:
 		return "selects a hostname label that the node no longer has"
 	}

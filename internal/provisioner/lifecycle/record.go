@@ -52,6 +52,9 @@ type Record struct {
 	ID       string             `json:"id"`
 	Phase    Phase              `json:"phase"`
 	Identity diskprobe.Identity `json:"identity"`
+	// Unproven is set if the device was recognized only by [Recognize] since a claim could use it. It is then wiped only
+	// on request.
+	Unproven bool `json:"unproven,omitempty"`
 	// Path is where the volume was last seen on the host.
 	Path string `json:"path"`
 	// Class is stored so that the volume can be cleaned after its class is removed.
@@ -246,15 +249,17 @@ func (r Record) offering(id diskprobe.Identity, found *diskprobe.Findings, polic
 	r = r.withoutClaim()
 	r.Phase = PhaseOffered
 	r.Identity = id
+	r.Unproven = false
 	r.Offer = &Offer{Digest: found.Digest, Policy: policy}
 	r.Writes = found.Writes
 	r.Root = found.Root
 	return r
 }
 
-// surrendered returns the record of a released volume whose wipe an operator has requested.
+// surrendered returns the record of a volume whose wipe an operator has requested.
 func (r Record) surrendered(id diskprobe.Identity) Record {
 	r.Identity = id
+	r.Unproven = false
 	r.Preserve = ""
 	r.Offer = nil
 	return r

@@ -39,7 +39,7 @@ const (
 	AnnIdentity = diskprobe.Annotation
 	// AnnSkipIdentityCheck, set to "true" by an operator, lets the claim continue on whatever volume
 	// is at the PV's path.
-	AnnSkipIdentityCheck = "holdfast.dev/skip-identity-check"
+	AnnSkipIdentityCheck = localvolume.AnnSkipIdentityCheck
 	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
 	AnnLastWipe = "holdfast.dev/last-wipe"
 	// AnnCondition is the reason of the warning event about the PV's current problem. The status of

@@ -236,7 +236,8 @@ func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) erro
 // hasMovedTo reports whether entry resembles the volume of rec, while the entry at the recorded path does not.
 func hasMovedTo(scan *volumecache.Scan, rec *lifecycle.Record, entry *diskprobe.Entry) bool {
 	atRecordedPath := scan.Entries[rec.Path]
-	return rec.Identity.Resembles(entry.Identity) && (atRecordedPath == nil || !rec.Identity.Resembles(atRecordedPath.Identity))
+	resembles := func(id diskprobe.Identity) bool { return rec.Identity.Resembles(id) || rec.Identity.InPlace(id) }
+	return resembles(entry.Identity) && (atRecordedPath == nil || !resembles(atRecordedPath.Identity))
 }
 
 // recordUse records that f.Entry may contain a claim's data. It adds a record, because another

@@ -145,6 +145,9 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 		f.WasExposed = true
 		f.SharedRetained = other.Retain
 	}
+	if localpv.Released(pv) {
+		f.Unaccounted = r.unaccounted(scan, f)
+	}
 	f.JustBound = r.justBound(pv)
 	f.PatchDenied = r.patchDenied.Load()
 	f.OriginalAttached = r.originalAttached(scan, f)
@@ -220,11 +223,12 @@ func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan,
 			}
 			// If the record's volume is still at its own path, this entry is another volume.
 			atRecordedPath := scan.Entries[rec.Path]
-			return atRecordedPath == nil || !isVolume(rec, &atRecordedPath.Entry)
+			return atRecordedPath == nil || !isVolume(rec, &atRecordedPath.Entry) && !rec.Identity.InPlace(atRecordedPath.Identity)
 		}
 		f.Lookalike = dirtiest(r.cfg.Ledger.Select(isLookalike)).Path
 	case f.Record.Phase == lifecycle.PhaseWiping:
 		r.addUsage(ctx, &f)
 	}
+	f.Unaccounted = r.unaccounted(scan, f)
 	return f
 }

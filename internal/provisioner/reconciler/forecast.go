@@ -40,6 +40,9 @@ func (r *Reconciler) Forecast(ctx context.Context) []lifecycle.Forecast {
 		default:
 			f.Entry = r.entry(ctx, scan, f)
 			f = r.factsWithPV(ctx, scan, f, pv)
+			if f.Record.Identity.MayBe(f.Entry.Identity) {
+				f.Record, _ = r.survey(scan).Recognize(f.Record, pv, path, f.Entry.Identity)
+			}
 			forecast.Outcome, forecast.Reason = lifecycle.AtRelease(f)
 			forecast.Withdrawal = lifecycle.Withdrawal(f)
 		}

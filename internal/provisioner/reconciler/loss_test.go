@@ -76,19 +76,7 @@ func TestLinksSwappedUnderABoundVolume(t *testing.T) {
 // Two disks without serial numbers are attached again, each in the other's place.
 func TestMovedDiskOfAClaimIsNotWiped(t *testing.T) {
 	n := newTestNode(t)
-	own, spare := disktest.Loop(t, deviceSize), disktest.Loop(t, deviceSize)
-	attach := func(d *disktest.Device, entry string) {
-		// A loop device has no serial number once the name of its file is gone.
-		file := d.Backing
-		d.Backing += ".gone"
-		testkit.Must(t, os.Link(file, d.Backing))
-		d.Reattach()
-		testkit.Must(t, os.Remove(d.Backing))
-		d.Backing = file
-		n.link(d.Path, entry)
-	}
-	attach(own, "bound")
-	attach(spare, "spare")
+	own, spare := n.addVirtualDisk("bound"), n.addVirtualDisk("spare")
 	n.awaitOffer("spare")
 	bound := n.edit(n.awaitOffer("bound"), bind)
 	n.awaitState("bound", lifecycle.StateBound, "")
@@ -101,8 +89,8 @@ func TestMovedDiskOfAClaimIsNotWiped(t *testing.T) {
 	})
 
 	n.stop()
-	attach(own, "spare")
-	attach(spare, "bound")
+	n.attach(own, "spare")
+	n.attach(spare, "bound")
 	n.awaitState("spare", lifecycle.StateInUse, bound.Name)
 	n.wantWipeRejected("spare")
 }

@@ -108,6 +108,9 @@ func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f l
 	}
 
 	r.cfg.Cache.ForgetDeleted(deleted)
+	if err := r.recognize(ctx, scan, f, live); err != nil {
+		return failed(f, err)
+	}
 
 	owned := r.owned(live)
 	if len(owned) == 0 {
@@ -138,7 +141,7 @@ func (r *Reconciler) gatherAndAdvance(ctx context.Context, scan *volumecache.Sca
 
 	// By requesting the wipe, the operator gives up the data that another PV's claim left on the
 	// volume.
-	givesUpSharedData := f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0
+	givesUpSharedData := f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0 && f.Unaccounted == ""
 	if givesUpSharedData && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
 		if err := r.deleteObsoleteRecords(ctx, f); err != nil {
 			return failed(f, err)

@@ -56,6 +56,18 @@ func (d *Device) Reattach() {
 	d.Path = path
 }
 
+// ReattachWithoutSerial is Reattach for a device that is to have only an address, like a virtual disk. A loop device has no
+// serial number once the name of its file is gone.
+func (d *Device) ReattachWithoutSerial() {
+	d.t.Helper()
+	file := d.Backing
+	d.Backing += ".gone"
+	testkit.Must(d.t, os.Link(file, d.Backing))
+	d.Reattach()
+	testkit.Must(d.t, os.Remove(d.Backing))
+	d.Backing = file
+}
+
 // Detach removes the device as soon as no process has it open. Its name may then be reused for any
 // other device, so remove the links to it first.
 func (d *Device) Detach() {

@@ -102,6 +102,20 @@ func TestWrongDiskIsRejected(t *testing.T) {
 			}
 		}
 	})
+	t.Run("raw device without a serial number", func(t *testing.T) {
+		own, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
+		attach := func(d *disktest.Device) {
+			d.ReattachWithoutSerial()
+			disktest.Link(t, d.Path, link)
+		}
+		attach(own)
+		v := provisioned(t, raw("pv-1", link), link)
+		attach(wrong)
+		refused(t, h, uid, v)
+		own.Grow(2 << 20)
+		attach(own)
+		given(t, h, uid, v)
+	})
 	t.Run("raw device", func(t *testing.T) {
 		interrupted, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
 		disktest.Link(t, interrupted.Path, link)
@@ -114,7 +128,7 @@ func TestWrongDiskIsRejected(t *testing.T) {
 		}
 		disktest.Link(t, wrong.Path, h.layout.Volume(uid, v.ID)) // as after a reboot that swapped the device names
 		refused(t, h, uid, v)
-		v.PV.Annotations[skipIdentityCheck] = "true"
+		v.PV.Annotations[localvolume.AnnSkipIdentityCheck] = "true"
 		given(t, h, uid, v)
 	})
 }
