@@ -46,16 +46,18 @@ func (l *Logind) Allow(ctx context.Context, wait time.Duration) error {
 		case <-ticker.C:
 		}
 	}
-	return fmt.Errorf("%w (%v of %v): another file in %s sets a shorter delay; set InhibitDelayMaxSec there", errTooShort, current, wait, l.cfg.Dir)
+	const remedy = `raise InhibitDelayMaxSec in the last file that "systemd-analyze cat-config systemd/logind.conf" shows with it`
+	return fmt.Errorf("%w (%v of %v): another drop-in sets a shorter delay; %s", errTooShort, current, wait, remedy)
 }
 
-// writeDropIn replaces this node's drop-in file.
+// writeDropIn replaces this node's drop-in file. logind sorts the drop-ins of all its directories by name, and the last
+// wins. Names need not begin with a number: Ubuntu's unattended-upgrades-logind-maxdelay.conf sets 30 s.
 func (l *Logind) writeDropIn(wait time.Duration) error {
 	if err := os.MkdirAll(l.cfg.Dir, 0o755); err != nil {
 		return err
 	}
 	seconds := int64((wait + time.Second - 1) / time.Second)
-	path := filepath.Join(l.cfg.Dir, fmt.Sprintf("99-zz-holdfast-%06d-%s.conf", seconds, l.cfg.Name))
+	path := filepath.Join(l.cfg.Dir, fmt.Sprintf("zz-holdfast-%06d-%s.conf", seconds, l.cfg.Name))
 	text := fmt.Sprintf("# Written by holdfast, so that pods can terminate gracefully when the host shuts down.\n[Login]\nInhibitDelayMaxSec=%d\n", seconds)
 	if err := atomicfile.Write(path, []byte(text), 0o644); err != nil {
 		return err
@@ -69,9 +71,9 @@ func RemoveLogindOverride(cfg LogindConfig) error {
 	return removeDropIns(cfg.withDefaults(), "")
 }
 
-// removeDropIns deletes this node's drop-in files other than except.
+// removeDropIns deletes this node's drop-in files other than except, with or without a number before their names.
 func removeDropIns(cfg LogindConfig, except string) error {
-	paths, err := filepath.Glob(filepath.Join(cfg.Dir, "99-zz-holdfast-??????-"+cfg.Name+".conf"))
+	paths, err := filepath.Glob(filepath.Join(cfg.Dir, "*zz-holdfast-??????-"+cfg.Name+".conf"))
 	if err != nil {
 		return err
 	}

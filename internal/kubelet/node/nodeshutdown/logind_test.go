@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -92,6 +93,7 @@ func TestInhibit(t *testing.T) {
 }
 
 func TestAllow(t *testing.T) {
+	const ubuntu = "unattended-upgrades-logind-maxdelay.conf"
 	files := func(dir string) (names []string) {
 		entries, err := os.ReadDir(dir)
 		if err != nil {
@@ -110,18 +112,22 @@ func TestAllow(t *testing.T) {
 		err    error
 	}{
 		{name: "logind waits longer", wait: 5 * time.Second},
-		{name: "it is made to", wait: 1500 * time.Millisecond * 10, want: []string{"99-zz-holdfast-000015-ab12.conf"}},
+		{name: "it is made to", wait: 1500 * time.Millisecond * 10, want: []string{"zz-holdfast-000015-ab12.conf"}},
 		{
-			name: "replaces the previous drop-in", before: []string{"99-zz-holdfast-000007-ab12.conf", "99-kubelet.conf"}, wait: time.Minute,
-			want: []string{"99-kubelet.conf", "99-zz-holdfast-000060-ab12.conf"},
+			name: "replaces the previous drop-in", before: []string{"zz-holdfast-000007-ab12.conf", "99-kubelet.conf"}, wait: time.Minute,
+			want: []string{"99-kubelet.conf", "zz-holdfast-000060-ab12.conf"},
 		},
 		{
-			name: "the longer one of two nodes counts", before: []string{"99-zz-holdfast-000007-ff00.conf"}, wait: time.Minute,
-			want: []string{"99-zz-holdfast-000007-ff00.conf", "99-zz-holdfast-000060-ab12.conf"},
+			name: "the longer one of two nodes counts", before: []string{"zz-holdfast-000007-ff00.conf"}, wait: time.Minute,
+			want: []string{"zz-holdfast-000007-ff00.conf", "zz-holdfast-000060-ab12.conf"},
 		},
 		{
-			name: "another drop-in sorts last", before: []string{"99-zzz.conf"}, wait: time.Minute,
-			want: []string{"99-zz-holdfast-000060-ab12.conf", "99-zzz.conf"}, err: errTooShort,
+			name: "Ubuntu's drop-in, and a numbered one of this node", before: []string{"99-zz-holdfast-000060-ab12.conf", ubuntu}, wait: time.Minute,
+			want: []string{ubuntu, "zz-holdfast-000060-ab12.conf"},
+		},
+		{
+			name: "another drop-in sorts last", before: []string{"zzz.conf"}, wait: time.Minute,
+			want: []string{"zz-holdfast-000060-ab12.conf", "zzz.conf"}, err: errTooShort,
 		},
 	}
 	for _, tt := range tests {
@@ -147,7 +153,7 @@ func TestAllow(t *testing.T) {
 				t.Error(err)
 			}
 			for _, name := range files(dir) {
-				if name != "99-kubelet.conf" && name != "99-zzz.conf" && name != "99-zz-holdfast-000007-ff00.conf" {
+				if strings.Contains(name, "ab12") {
 					t.Errorf("%s is left", name)
 				}
 			}
