@@ -78,16 +78,28 @@ func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error
 		if len(data) > maxOptionBytes {
 			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptionBytes)
 		}
-		err := unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data)
-		if errors.Is(err, unix.ENODEV) {
-			return fmt.Errorf("%w: the host's kernel has no NFS support", err)
-		}
-		return err
+		return o.explain(version, unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data))
 	})
 }
 
-// negotiate calls mount with each version until one works, by the rules of mount.nfs. An unsupported
-// version leads to the next. ENOENT and EPERM lead straight to version 3: a server returns them for
+// explain adds the cause to a mount error that seems to be the server's, but may be the host's.
+func (o nfsOptions) explain(version string, err error) error {
+	// The kernel's lock manager registers with the host's rpcbind, and fails the mount with the error of that call.
+	isV3 := strings.HasSuffix(version, "=3") || version == "v3"
+	needsRpcbind := isV3 && !slices.Contains(o.data, "nolock")
+	switch {
+	case errors.Is(err, unix.ENODEV):
+		return fmt.Errorf("%w: the host's kernel has no NFS support", err)
+	case needsRpcbind && (errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ETIMEDOUT)):
+		return fmt.Errorf("%w: NFS version 3 needs rpcbind on this host as well as on the server: install nfs-common or nfs-utils and start rpc-statd, "+
+			"or add nolock to a PersistentVolume's mountOptions if no other client needs to see its locks", err)
+	default:
+		return err
+	}
+}
+
+// negotiate calls mount with each version until one works, by the rules of mount.nfs. A version that is
+// unsupported or denied leads to the next. ENOENT and EPERM lead straight to version 3: a server returns them for
 // an export that it offers only with that version.
 func negotiate(versions []string, mount func(version string) error) error {
 	if len(versions) == 1 {
@@ -101,7 +113,7 @@ func negotiate(versions []string, mount func(version string) error) error {
 		}
 		failed := versions[i]
 		v3 := slices.Index(versions, nfsV3)
-		unsupported := errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL)
+		unsupported := errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EACCES)
 		maybeOnlyV3 := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPERM)
 		switch {
 		case unsupported && i < len(versions)-1: // continue with the next version

@@ -28,7 +28,9 @@ func TestNegotiate(t *testing.T) {
 		{"old server", unix.EPERM, nil, "4.2 3", nil},
 		{"no such export", unix.ENOENT, unix.ENOENT, "4.2 3", unix.ENOENT},
 		{"no version at all", unix.EINVAL, unix.EINVAL, "4.2 4.1 4.0 3", unix.EINVAL},
-		{"denied", unix.EACCES, nil, "4.2", unix.EACCES},
+		{"version 4 is denied", unix.EACCES, nil, "4.2 4.1 4.0 3", nil},
+		{"denied", unix.EACCES, unix.EACCES, "4.2 4.1 4.0 3", unix.EACCES},
+		{"no response", unix.ETIMEDOUT, nil, "4.2", unix.ETIMEDOUT},
 	} {
 		var tried []string
 		err := negotiate(nfsVersions, func(version string) error {
@@ -40,6 +42,19 @@ func TestNegotiate(t *testing.T) {
 		})
 		if got := strings.Join(tried, " "); got != tt.tried || !errors.Is(err, tt.want) {
 			t.Errorf("%s: tried %s: %v; want %s: %v", tt.name, got, err, tt.tried, tt.want)
+		}
+	}
+}
+
+func TestVersion3ErrorNamesRpcbind(t *testing.T) {
+	for options, want := range map[string]bool{
+		"": true, "vers=3": true, "nfsvers=3,hard": true, "v3": true,
+		"nolock": false, "vers=3,nolock": false, "vers=4": false, "vers=4.1": false,
+	} {
+		o := parseNFSOptions([]string{options}, false)
+		err := o.explain(o.versions[len(o.versions)-1], unix.ECONNREFUSED)
+		if got := strings.Contains(err.Error(), "rpcbind on this host"); got != want || !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("%q: got %v; want rpcbind to be named: %t", options, err, want)
 		}
 	}
 }
