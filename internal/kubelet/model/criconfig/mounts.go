@@ -147,9 +147,9 @@ func VolumeMount(pod *v1.Pod, m *v1.VolumeMount, hostPath string, recursive bool
 }
 
 // VolumeDevice returns the CRI device for a block volume. hostPath may be a symlink to the device.
-func VolumeDevice(d *v1.VolumeDevice, hostPath string, readOnly bool) *runtimeapi.Device {
+func VolumeDevice(pod *v1.Pod, d *v1.VolumeDevice, hostPath string, isReadOnly bool) *runtimeapi.Device {
 	out := &runtimeapi.Device{ContainerPath: d.DevicePath, HostPath: hostPath, Permissions: "mrw"} // as upstream
-	if readOnly {
+	if isReadOnly || slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == d.Name && readOnly(&v) }) {
 		out.Permissions = "r"
 	}
 	return out

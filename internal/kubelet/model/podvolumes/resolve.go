@@ -228,10 +228,10 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	}
 
 	out.ReadOnly = ForcesReadOnly(pv) || r.host.EnforceReadOnlyMany && IsForReaders(pv)
-	if source := r.volume.PersistentVolumeClaim; source != nil {
+	if r.onlyReads(name) {
 		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
-		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
-		out.ReadOnly = out.ReadOnly || source.ReadOnly
+		out.ReadOnlyByPod = onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
+		out.ReadOnly = true
 	}
 	out.ExtraGroup = extraGroup(pv)
 	out.Claim = claim
@@ -272,6 +272,21 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		out.GrowthOptional = true
 	}
 	return r.confine(out), nil
+}
+
+// onlyReads reports whether each of the pod's volumes with this claim is read-only. Those volumes share one mount
+// on the host, so if one is writable, only the containers' mounts of the others are read-only.
+func (r resolver) onlyReads(claim string) bool {
+	for _, v := range Used(r.pod) {
+		if workload.ClaimName(r.pod, v) == claim && !isReadOnlyClaim(v) {
+			return false
+		}
+	}
+	return isReadOnlyClaim(r.volume)
+}
+
+func isReadOnlyClaim(v *v1.Volume) bool {
+	return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 }
 
 // ForcesReadOnly reports whether a PersistentVolume is read-only for every pod, although upstream lets pods write

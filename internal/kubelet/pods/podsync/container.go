@@ -228,7 +228,7 @@ func (r *run) devices(c *v1.Container) ([]*runtimeapi.Device, error) {
 		if !ok {
 			return nil, fmt.Errorf("cannot find volume %q to pass into container %q", d.Name, c.Name)
 		}
-		out = append(out, criconfig.VolumeDevice(d, device.Path, device.ReadOnly))
+		out = append(out, criconfig.VolumeDevice(r.pod, d, device.Path, device.ReadOnly))
 	}
 	return out, nil
 }
