@@ -75,11 +75,10 @@ type Set struct {
 type Config struct {
 	// Dir is the directory. It need not exist.
 	Dir string
-	// Optional treats a missing directory as empty, as upstream does, unless there are active
-	// documents.
+	// Optional treats a directory that is gone from its parent as empty, as upstream does. Operators stop
+	// a control plane by renaming its directory.
 	Optional bool
 	// AllowFile lets Dir be a single manifest with any name, as upstream's staticPodPath may be.
-	// Deleting that file removes its documents.
 	AllowFile bool
 	// OtherNames applies to the files that lack the extension of a manifest.
 	OtherNames OtherNames
@@ -295,11 +294,8 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		d.firstScan = now
 	}
 
-	if r.absent {
-		mayBeAbsent := d.cfg.Optional && len(d.state.active) == 0
-		if mayBeAbsent || d.wasFile() {
-			r.failed = nil
-		}
+	if r.absent && d.cfg.Optional && (len(d.state.active) == 0 || isGoneFromParent(d.cfg.Dir)) {
+		r.failed = nil
 	}
 	r.addRevision(*d.revision.Load())
 	r.preferOriginals = d.cfg.PreferOriginals
@@ -348,19 +344,11 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	return wait
 }
 
-// wasFile reports whether the missing path was a single manifest that has been deleted from its
-// directory.
-func (d *Dir) wasFile() bool {
-	if !d.cfg.AllowFile || len(d.state.active) == 0 {
-		return false
-	}
-	for _, e := range d.state.active {
-		if e.document.File != filepath.Base(d.cfg.Dir) {
-			return false
-		}
-	}
-	_, errLink := os.Lstat(d.cfg.Dir) // a dangling symlink does not count as a deletion
-	_, errParent := os.Stat(filepath.Dir(d.cfg.Dir))
+// isGoneFromParent reports whether a path is missing from a directory that exists. A missing parent or a
+// dangling symlink may be a disk that is not mounted.
+func isGoneFromParent(path string) bool {
+	_, errLink := os.Lstat(path)
+	_, errParent := os.Stat(filepath.Dir(path))
 	return errors.Is(errLink, fs.ErrNotExist) && errParent == nil
 }
 

@@ -354,7 +354,8 @@ func TestUnreadableSubdirectory(t *testing.T) {
 }
 
 // TestOptionalDirectory checks that a missing staticPodPath, common on worker nodes, yields a known
-// set: cleanup and resizes wait for one.
+// set: cleanup and resizes wait for one. Renaming the directory removes its documents, and losing
+// access to it does not.
 func TestOptionalDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "manifests")
 	r := start(t, dir, func(c *Config) { c.Optional = true })
@@ -363,7 +364,38 @@ func TestOptionalDirectory(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r.want("x=1@a.yaml")
 	testkit.Must(t, os.Rename(dir, dir+".away"))
+	r.want("")
+	testkit.Must(t, os.Rename(dir+".away", dir))
+	r.want("x=1@a.yaml")
+
+	testkit.Must(t, os.Rename(filepath.Dir(dir), filepath.Dir(dir)+".away"))
 	r.want("x=1@a.yaml* !manifests")
+	testkit.Must(t, os.Rename(filepath.Dir(dir)+".away", filepath.Dir(dir)))
+	r.want("x=1@a.yaml")
+}
+
+func TestOptionalDirectoryAfterRestart(t *testing.T) {
+	for name, test := range map[string]struct {
+		replace func(dir string) error // fills the place of the renamed directory
+		want    string
+	}{
+		"nothing":            {func(string) error { return nil }, ""},
+		"a dangling symlink": {func(dir string) error { return os.Symlink("missing", dir) }, "x=1@a.yaml* !manifests"},
+		"a symlink loop":     {func(dir string) error { return os.Symlink(dir, dir) }, "x=1@a.yaml* !manifests"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "manifests")
+			configure := func(c *Config) { c.Optional, c.StateFile = true, dir+".json" }
+			testkit.Must(t, os.Mkdir(dir, 0o755))
+			testkit.WriteFile(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+			r := start(t, dir, configure)
+			r.want("x=1@a.yaml")
+			r.stop()
+			testkit.Must(t, os.Rename(dir, dir+".away"))
+			testkit.Must(t, test.replace(dir))
+			start(t, dir, configure).want(test.want)
+		})
+	}
 }
 
 func TestSingleFile(t *testing.T) {
