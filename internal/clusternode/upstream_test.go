@@ -44,7 +44,7 @@ func (n *upstreamNode) run(name string, uid types.UID) {
 
 // uid returns the UID that the upstream kubelet of this version gives the first pod of a manifest.
 func (n *upstreamNode) uid(text, source, location string) types.UID {
-	uids, err := staticpod.UpstreamUIDs(manifest.New().Lenient().Parse("", []byte(text)).Documents[0].Written, n.Name, source, location)
+	uids, err := staticpod.UpstreamUIDs(manifest.New().Lenient().Parse("", []byte(text)).Documents[0].AsDecoded(), n.Name, source, location)
 	testkit.Must(n.t, err)
 	return uids[0]
 }
@@ -92,7 +92,8 @@ func TestCheckStaticPods(t *testing.T) {
 		"a malformed image": {
 			file: "web.yaml", text: strings.Replace(web, "image: i", "image: I", 1), findings: []string{stops + "its manifest would be rejected: web.yaml:4"},
 		},
-		"a private tag": {file: "web.yaml", text: web + "status: !x y\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml:5"}},
+		"a private tag": {file: "web.yaml", text: strings.Replace(web, "image: i", "image: !x i", 1), unaffected: stays},
+		"a status":      {file: "web.yaml", text: web + "status: {phase: Running}\n", unaffected: stays},
 		"a wrong type and an explicit UID": {
 			file: "web.yaml", text: withUID + "status: 1\n", uid: "own-uid", findings: []string{stops + "its manifest would be rejected"},
 		},

@@ -93,7 +93,7 @@ func (s *StaticPods) lookup(d manifest.Document, source string, own types.UID) t
 }
 
 func (s *StaticPods) lookupLocked(d manifest.Document, source string, own types.UID) types.UID {
-	uids, err := staticpod.UpstreamUIDs(d.Written, s.cfg.Node, source, s.location(d, source))
+	uids, err := staticpod.UpstreamUIDs(d.AsDecoded(), s.cfg.Node, source, s.location(d, source))
 	if err != nil {
 		s.log.Warn("cannot determine whether the upstream kubelet started a static pod", "pod", d.Key.String(), "err", err)
 	}

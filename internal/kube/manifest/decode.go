@@ -25,6 +25,8 @@ import (
 // maxProblems limits the problems reported for one document.
 const maxProblems = 20
 
+const typeHint = "every document needs `apiVersion:` and `kind:`"
+
 // A decoder decodes one document, or one item of a list.
 type decoder struct {
 	parser   *Parser
@@ -85,6 +87,7 @@ func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) 
 	d.duplicates(root, "")
 	list := root.get("items")
 	switch {
+	case d.parser.lenient && len(d.ignored) == 0 && (list == nil || list.isNull()): // as Go encodes an empty list
 	case list == nil:
 		d.report(root.line, root.col, ReasonInvalid, "items", "required", "", "write `items: []` for an empty list")
 	case list.shape != sequence:
@@ -183,7 +186,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		guess := d.guess(root, missing)
 		var hint shellword.Remedy
 		if guess == "" {
-			hint = "every document needs `apiVersion:` and `kind:`"
+			hint = typeHint
 		}
 		d.report(root.line, root.col, ReasonUnsupported, missing, "required", guess, hint)
 		return Kind{}, false

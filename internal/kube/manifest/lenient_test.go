@@ -35,11 +35,17 @@ func TestLenient(t *testing.T) {
 			"a",
 			[]string{"a.yaml:1: PodList: colour: ignored: unknown field"},
 		},
-		"YAML named as JSON": {file: "a.json", text: head, image: "a"},
-		"a late merge key":   {file: "a.yaml", text: head + "    <<: {image: b}\n", image: "a"},
-		"a binary scalar":    {file: "a.yaml", text: head + "    workingDir: !!binary Lw==\n"},
-		"a private tag":      {file: "a.yaml", text: head + "    workingDir: !x /\n"},
-		"a wrong type":       {file: "a.yaml", text: head + "    tty: 1\n"},
+		"YAML named as JSON":   {file: "a.json", text: head, image: "a"},
+		"a late merge key":     {file: "a.yaml", text: head + "    <<: {image: b}\n", image: "b"},
+		"a binary scalar":      {file: "a.yaml", text: strings.Replace(head, "image: a", "image: !!binary Yg==", 1), image: "b"},
+		"a private tag":        {file: "a.yaml", text: strings.Replace(head, "image: a", "image: !x b", 1), image: "b"},
+		"a null key":           {file: "a.yaml", text: head + "~: 1\n"},
+		"the type in any case": {file: "a.yaml", text: strings.NewReplacer("apiVersion", "APIVERSION", "kind", "Kind").Replace(head), image: "a"},
+		"a list as Talos serves it": {
+			file: "a.yaml", text: "kind: PodList\nitems:\n- {kind: pod, metadata: {name: web}, spec: {containers: [{name: c, image: a}]}}\napiversion: v1\n", image: "a",
+		},
+		"a list with misspelled items": {file: "a.yaml", text: "apiVersion: v1\nkind: PodList\nitms: []\n"},
+		"a wrong type":                 {file: "a.yaml", text: head + "    tty: 1\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := New().Lenient().Parse(test.file, []byte(test.text))

@@ -15,7 +15,6 @@ package manifest
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -83,6 +82,15 @@ func (d Document) Equal(o Document) bool {
 // Meta returns the object's metadata.
 func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 
+// AsDecoded returns, for a document of a lenient parser, the JSON that the upstream kubelet decodes. That includes the
+// fields that Written omits. For a restored document it returns Written.
+func (d Document) AsDecoded() json.RawMessage {
+	if d.root == nil || d.root.json == nil {
+		return d.Written
+	}
+	return d.root.json
+}
+
 // Problem returns a problem located at a field of the document, such as `spec.volumes[0].secret`.
 // It is for checks that run after parsing.
 func (d Document) Problem(reason Reason, fieldPath, message string, hint shellword.Remedy) Problem {
@@ -128,8 +136,6 @@ type Parser struct {
 	generateName func(prefix string) string
 	// lenient is set by [Parser.Lenient].
 	lenient bool
-	// skimSize replaces the constant of that name, unless it is 0.
-	skimSize int
 }
 
 // WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
@@ -143,7 +149,15 @@ func (p *Parser) WithNameGenerator(name func(prefix string) string) *Parser {
 // Parse decodes one file. The name appears in problems and selects JSON (`.json`) or YAML. An empty
 // or blank file is a problem rather than an empty set, because an interrupted write leaves such a
 // file.
-func (p *Parser) Parse(file string, data []byte) Result {
+//
+// As with kubectl, a missing final newline is added, which ends a block scalar (`key: |`) like any other. A lenient
+// parser adds none, as the upstream kubelet.
+func (p *Parser) Parse(file string, data []byte) Result { return p.parse(file, data, !p.lenient) }
+
+// ParseResponse is like [Parser.Parse] for the body of a URL, to which no newline is added.
+func (p *Parser) ParseResponse(name string, body []byte) Result { return p.parse(name, body, false) }
+
+func (p *Parser) parse(file string, data []byte, addNewline bool) Result {
 	var r Result
 	if len(data) > MaxFileSize {
 		r.Problems = append(r.Problems, Problem{
@@ -164,10 +178,23 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		})
 		return r
 	}
-	for chunk := range split(file, data) {
-		chunk.mayBeYAML = chunk.mayBeYAML || p.lenient
+	if isLargeDataFile(data) {
+		r.Problems = append(r.Problems, Problem{
+			File: file, Line: 1, Reason: ReasonUnsupported, Message: "not a manifest", Hint: typeHint,
+		})
+		return r
+	}
+
+	format, tree := file, chunk.tree
+	if p.lenient {
+		format, tree = "", chunk.upstreamTree
+	}
+	for chunk := range split(format, data) {
+		if addNewline && !chunk.isJSON && !bytes.HasSuffix(chunk.data, []byte("\n")) {
+			chunk.data = slices.Concat(chunk.data, []byte("\n"))
+		}
 		var chunkResult Result
-		root, problems := chunk.objectTree(cmp.Or(p.skimSize, skimSize))
+		root, problems := tree(chunk)
 		switch {
 		case len(problems) > 0:
 			chunkResult.Problems = problems
@@ -220,8 +247,12 @@ func (p *Parser) ParseGenerated(file string, data []byte, inputs ...[]byte) Resu
 
 // CheckSyntax returns the syntax errors and duplicate keys of a YAML or JSON file with any content. The
 // problems quote no value.
-func CheckSyntax(file string, text []byte) []Problem {
+func CheckSyntax(file string, data []byte) []Problem {
 	var r Result
+	text, err := textfile.Decode(data)
+	if err != nil {
+		r.addProblems(file, []Problem{textProblem(err, 0)})
+	}
 	for chunk := range split(file, text) {
 		root, problems := chunk.tree()
 		d := decoder{problems: problems, confidential: true}
@@ -253,9 +284,6 @@ func (r *Result) addProblems(file string, problems []Problem) {
 
 // read adds the object at root, or the items of the list at root, to r.
 func (p *Parser) read(r *Result, file string, root *value) {
-	if p.lenient {
-		root.keepLast()
-	}
 	d := decoder{parser: p, file: file}
 	if items, inherit, ok := d.list(root); ok {
 		r.addProblems(file, d.problems)

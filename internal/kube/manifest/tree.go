@@ -15,7 +15,7 @@ import (
 
 const (
 	maxDepth   = 100    // levels of nesting; the API has about a dozen
-	maxAliased = 10_000 // values that aliases may expand to in one document
+	maxAliased = 10_000 // values that aliases may expand to in one document; each KiB of a string adds one
 )
 
 // shape is the structural type of a value.
@@ -40,6 +40,7 @@ type value struct {
 	fields   []member       // one occurrence of each key: the first, until keepLast
 	repeated []member       // the other occurrences
 	index    map[string]int // the position of each key in fields
+	json     []byte         // the source text, if that is JSON
 
 	// A sequence has this field.
 	items []*value
@@ -210,11 +211,8 @@ func shorten(s string, limit int) string {
 
 // jsonTree parses exactly one JSON value. A comment, a trailing comma or a second value is a
 // problem.
-func jsonTree(data []byte) (*value, []Problem) { return (&jsonBuilder{data: data}).tree() }
-
-func (b *jsonBuilder) tree() (*value, []Problem) {
-	data := b.data
-	b.dec = json.NewDecoder(bytes.NewReader(data))
+func jsonTree(data []byte) (*value, []Problem) {
+	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data))}
 	b.dec.UseNumber()
 	v, err := b.value(0)
 	if err == nil && len(bytes.TrimSpace(data[b.dec.InputOffset():])) == 0 {
@@ -258,10 +256,7 @@ func jsonHint(before, after []byte) shellword.Remedy {
 // jsonBuilder builds a tree from JSON tokens.
 type jsonBuilder struct {
 	data []byte
-	// skim omits the items of lists, and most members that are not significant.
-	skim bool
-
-	dec *json.Decoder
+	dec  *json.Decoder
 	// Before the offset counted, data has this many lineBreaks, and the last line begins at lineStart.
 	counted, lineBreaks, lineStart int
 }
@@ -302,7 +297,10 @@ func (b *jsonBuilder) value(depth int) (*value, error) {
 	case json.Delim:
 		if t == '{' {
 			v.shape = mapping
-			return v, b.members(v, depth)
+			start := b.dec.InputOffset() - 1
+			err := b.members(v, depth)
+			v.json = b.data[start:b.dec.InputOffset()]
+			return v, err
 		}
 		v.shape = sequence
 		return v, b.elements(v, depth)
@@ -332,11 +330,7 @@ func (b *jsonBuilder) members(v *value, depth int) error {
 		if err != nil {
 			return err
 		}
-		// Two members show that a document has more than SOPSField.
-		isAmongFirst := len(v.fields) < 2 && v.get(name) == nil
-		if !b.skim || depth < 2 && (isAmongFirst || isSignificant(name)) {
-			v.add(member{name, line, col, c})
-		}
+		v.add(member{name, line, col, c})
 	}
 	_, err := b.dec.Token()
 	return err
@@ -348,9 +342,7 @@ func (b *jsonBuilder) elements(v *value, depth int) error {
 		if err != nil {
 			return err
 		}
-		if !b.skim {
-			v.items = append(v.items, c)
-		}
+		v.items = append(v.items, c)
 	}
 	_, err := b.dec.Token()
 	return err

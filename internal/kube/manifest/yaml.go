@@ -27,8 +27,8 @@ type chunk struct {
 	isJSON bool
 	// mayBeYAML is set if the chunk is parsed as YAML after it has failed to parse as JSON.
 	mayBeYAML bool
-	// skim is the step of [abridge] if the chunk is only skimmed, and otherwise 0.
-	skim int
+	// anyTag is set if a scalar with an unknown tag is no problem.
+	anyTag bool
 }
 
 // split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
@@ -37,8 +37,8 @@ func split(file string, data []byte) iter.Seq[chunk] {
 	if strings.EqualFold(filepath.Ext(file), ".json") {
 		return slices.Values([]chunk{{data: data, isJSON: true}})
 	}
-	startsWithBrace := bytes.HasPrefix(bytes.TrimSpace(data), []byte("{"))
-	if startsWithBrace && !hasSeparator(data) {
+	startsWithBracket := bytes.IndexAny(bytes.TrimSpace(data), "{[") == 0
+	if startsWithBracket && !hasSeparator(data) {
 		return slices.Values([]chunk{{data: data, isJSON: true, mayBeYAML: true}})
 	}
 
@@ -79,14 +79,14 @@ func isSeparator(line []byte) bool {
 // directives.
 func (c chunk) tree() (*value, []Problem) {
 	if c.isJSON {
-		v, problems := (&jsonBuilder{data: c.data, skim: c.skim > 0}).tree()
+		v, problems := jsonTree(c.data)
 		if len(problems) == 0 || !c.mayBeYAML {
 			return v, problems
 		}
-		// A brace may also start a YAML flow mapping. JSON is tried first because it may be
+		// A bracket may also start YAML's flow style. JSON is tried first because it may be
 		// indented with tabs.
-		asYAML := chunk{data: c.data, line: c.line, skim: c.skim}
-		if v, yamlProblems := asYAML.tree(); len(yamlProblems) == 0 || !startsAsJSON(c.data) {
+		asYAML := chunk{data: c.data, line: c.line, anyTag: c.anyTag}
+		if v, yamlProblems := asYAML.tree(); v != nil || !startsAsJSON(c.data) {
 			return v, yamlProblems
 		}
 		return nil, problems
@@ -95,11 +95,7 @@ func (c chunk) tree() (*value, []Problem) {
 		return nil, nil
 	}
 
-	text := c.data
-	if c.skim > 0 {
-		text = abridge(text, c.skim)
-	}
-	dec := yaml.NewDecoder(bytes.NewReader(text))
+	dec := yaml.NewDecoder(bytes.NewReader(c.data))
 	var doc yaml.Node
 	err := dec.Decode(&doc)
 	if errors.Is(err, io.EOF) {
@@ -118,7 +114,7 @@ func (c chunk) tree() (*value, []Problem) {
 		return nil, nil
 	}
 
-	b := yamlBuilder{line: c.line}
+	b := yamlBuilder{line: c.line, anyTag: c.anyTag}
 	v := b.value(doc.Content[0], 0)
 	return v, b.problems
 }
@@ -223,14 +219,18 @@ func (c chunk) syntaxProblem(err error) Problem {
 // scalars as kubectl does.
 type yamlBuilder struct {
 	line     int          // number of preceding lines in the file
+	anyTag   bool         // see chunk.anyTag
 	open     []*yaml.Node // anchors whose value is being built
 	inAlias  int          // depth of alias expansion
 	aliased  int          // values built inside aliases
-	stop     bool         // a limit was exceeded
+	stop     bool         // a limit was exceeded, which is the last of the problems
 	problems []Problem
 }
 
 func (b *yamlBuilder) report(n *yaml.Node, message string, hint shellword.Remedy) {
+	if b.stop {
+		return
+	}
 	b.problems = append(b.problems, Problem{
 		Line: b.line + n.Line, Column: n.Column, Reason: ReasonSyntax, Message: message, Hint: hint,
 	})
@@ -273,7 +273,7 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 // checkLimits stops the build at excessive nesting or alias expansion, and at alias cycles.
 func (b *yamlBuilder) checkLimits(n *yaml.Node, depth int) {
 	if b.inAlias > 0 {
-		b.aliased++
+		b.aliased += 1 + len(n.Value)>>10
 	}
 	switch {
 	case b.stop:
@@ -302,6 +302,8 @@ func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 		switch {
 		case k.Kind != yaml.ScalarNode:
 			b.report(k, "a key must be a string", "templates such as {{ .Values.x }} are not expanded; render them first")
+			b.value(n.Content[i], depth+1) // the limits apply to the invalid entry too
+			b.value(c, depth+1)
 		case k.ShortTag() == "!!merge":
 			merges = append(merges, c)
 		default:
@@ -358,8 +360,10 @@ func (b *yamlBuilder) scalar(v *value, n *yaml.Node) {
 		}
 		v.data = b.jsonScalar(n, data)
 	default:
-		// The message omits the tag, which may be an unquoted password.
-		b.report(n, "this tag (!name) is not supported", "write a plain value; one that begins with ! needs quotes")
+		if !b.anyTag {
+			// The message omits the tag, which may be an unquoted password.
+			b.report(n, "this tag (!name) is not supported", "write a plain value; one that begins with ! needs quotes")
+		}
 	}
 }
 

@@ -72,7 +72,7 @@ func (s Source) countValid(r manifest.Result) int {
 
 // parseAs080 parses a source strictly, and rejects another node's name and a pull secret without a name.
 func parseAs080(name string, data []byte, node string) manifest.Result {
-	parsed := manifest.New().Parse(name, data)
+	parsed := manifest.New().ParseResponse(name, data)
 	r := manifest.Result{Problems: parsed.Problems}
 	for _, d := range parsed.Documents {
 		pod, isPod := d.Object.(*corev1.Pod)

@@ -19,7 +19,7 @@ func (u *URL) parse(r response) (payload, error) {
 	if bytes.HasPrefix(trimmed, []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}
-	source := legacyedit.Source{Name: responseName, Data: r.body, Parsed: u.cfg.Parser.Parse(responseName, r.body), Check: u.cfg.Check}
+	source := legacyedit.Source{Name: responseName, Data: r.body, Parsed: u.cfg.Parser.ParseResponse(responseName, r.body), Check: u.cfg.Check}
 	parsed := u.rejected.Filter(source, u.cfg.Node)
 	p := payload{problems: parsed.Problems}
 	if r.signature != nil {

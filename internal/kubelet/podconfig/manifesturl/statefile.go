@@ -147,7 +147,7 @@ func (u *URL) verify(responses []*signed) ([]verified, error) {
 			return nil, err
 		}
 		v := verified{resp, map[manifest.Key]manifest.Document{}}
-		parsed := u.cfg.Parser.Parse(responseName, resp.Body)
+		parsed := u.cfg.Parser.ParseResponse(responseName, resp.Body)
 		for _, d := range parsed.Documents {
 			v.documents[d.Key] = d
 		}
