@@ -4,10 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
-
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // Kustomize's errors quote whole generators, patches and objects, in several notations, and the error of a
@@ -49,12 +46,6 @@ var causes = []struct{ pattern, message string }{
 
 // explain returns the cause of a failed build, without any value of its inputs.
 func (f *localFS) explain(err error) error {
-	for _, in := range slices.Backward(f.manifests) {
-		if problems := manifest.CheckSyntax(in.name, in.data); len(problems) > 0 {
-			return errors.New(problems[0].String())
-		}
-	}
-
 	text := strings.ReplaceAll(err.Error(), f.root+"/", "")
 	for _, cause := range causes {
 		pattern := regexp.MustCompile(cause.pattern)

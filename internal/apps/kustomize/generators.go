@@ -1,10 +1,8 @@
 package kustomize
 
 import (
-	"bytes"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/kustomize/api/types"
@@ -73,16 +71,14 @@ func (g generator) sources(dir string) map[string]source {
 	return all
 }
 
-// decodeEnvFile checks the names in a generator's env file, and returns it as UTF-8. Quotes and comments
+// decodeEnvFile checks the names in a generator's env file, and returns it as UTF-8 with LF line ends. Quotes and comments
 // after a value remain part of the value, as with kubectl.
 func decodeEnvFile(data []byte) ([]byte, error) {
-	if !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
-		var err error
-		if data, err = textfile.Decode(data); err != nil {
-			return nil, err
-		}
+	data, err := textfile.Decode(data)
+	if err != nil {
+		return nil, err
 	}
-	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\uFEFF"), "\n") {
+	for i, line := range strings.Split(string(data), "\n") {
 		name, _, _ := strings.Cut(strings.TrimSpace(line), "=")
 		if name != "" && name[0] != '#' && !isKey(name) {
 			return nil, fmt.Errorf("line %d: invalid variable; %s", i+1, pairRemedy)

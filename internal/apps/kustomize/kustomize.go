@@ -6,7 +6,7 @@ package kustomize
 
 import (
 	"bytes"
-	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,6 +15,7 @@ import (
 	"slices"
 	"sync"
 
+	"k8s.io/apimachinery/pkg/util/sets"
 	"sigs.k8s.io/kustomize/api/konfig"
 	"sigs.k8s.io/kustomize/api/krusty"
 	"sigs.k8s.io/kustomize/api/types"
@@ -54,7 +55,10 @@ func build(dir string, inputs manifestdir.Inputs, log *slog.Logger) (objects []b
 	deprecations := &deprecations{log: log}
 	defer deprecations.restoreStderr()
 
-	files := &localFS{FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs, deprecations: deprecations, sources: map[string]source{}}
+	files := &localFS{
+		FileSystem: filesys.MakeFsOnDisk(), root: dir, inputs: inputs, deprecations: deprecations,
+		sources: map[string]source{}, manifests: sets.New[string](),
+	}
 	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(files, dir)
 	if err == nil {
 		objects, err = built.AsYaml()
@@ -80,8 +84,8 @@ type localFS struct {
 
 	// sources are the files that generators list, by absolute path.
 	sources map[string]source
-	// manifests are the other files that kustomize has read.
-	manifests []input
+	// manifests are the files that a kustomization lists in any other way, by absolute path.
+	manifests sets.Set[string]
 	// component is set if the kustomization in root has the kind Component.
 	component bool
 	// rejected is why a file was withheld, or nil.
@@ -105,6 +109,9 @@ func (f *localFS) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) 
 		}
 		f.sources[dir.Join(name)] = s
 	}
+	if f.manifests.Has(path) {
+		f.manifests.Insert(dir.Join(name))
+	}
 	return dir, name, err
 }
 
@@ -118,8 +125,8 @@ func (f *localFS) ReadFile(path string) ([]byte, error) {
 
 	if slices.Contains(konfig.RecognizedKustomizationFileNames(), filepath.Base(path)) {
 		err = f.loadKustomization(path, input{name, data})
-	} else if data, err = f.loadFile(path, input{name, data}); err != nil {
-		err = fmt.Errorf("%s: %w", name, err)
+	} else {
+		data, err = f.loadFile(path, input{name, data})
 	}
 	if err != nil {
 		f.rejected = err
@@ -130,6 +137,9 @@ func (f *localFS) ReadFile(path string) ([]byte, error) {
 
 // loadKustomization checks a kustomization file, and records the files of its generators.
 func (f *localFS) loadKustomization(path string, in input) error {
+	if err := firstProblem(manifest.CheckAliases(in.name, in.data)); err != nil {
+		return err
+	}
 	// The strict reader only explains errors, because kustomize accepts more, such as keys in any case.
 	positions, problems := manifest.ReadConfidentialSettings[types.Kustomization](in.name, in.data)
 	var k types.Kustomization
@@ -137,7 +147,7 @@ func (f *localFS) loadKustomization(path string, in input) error {
 		if len(problems) == 0 {
 			return fmt.Errorf("%s: %w", in.name, errWithheld)
 		}
-		return errors.New(problems[0].String())
+		return firstProblem(problems)
 	}
 
 	if filepath.Dir(path) == f.root && k.Kind == types.ComponentKind {
@@ -145,8 +155,11 @@ func (f *localFS) loadKustomization(path string, in input) error {
 	}
 	f.deprecations.report(path, &k)
 	generators := generatorsOf(&k, in.name, positions)
-	if err := cmp.Or(checkAliases(in.data, true), checkKustomization(&k, generators)); err != nil {
+	if err := checkKustomization(&k, generators); err != nil {
 		return fmt.Errorf("%s: %w", in.name, err)
+	}
+	for _, name := range manifestsOf(&k) {
+		f.manifests.Insert(resolve(filepath.Dir(path), name))
 	}
 	for _, g := range generators {
 		if err := g.checkLiterals(); err != nil {
@@ -159,22 +172,57 @@ func (f *localFS) loadKustomization(path string, in input) error {
 
 // loadFile checks a file that a kustomization refers to, and returns the content for kustomize.
 func (f *localFS) loadFile(path string, in input) ([]byte, error) {
+	s, isSource := f.sources[path]
+	isManifest := f.manifests.Has(path)
 	if err := textfile.CheckGitCrypt(in.data); err != nil {
+		return nil, fmt.Errorf("%s: %w", in.name, err)
+	}
+
+	// Kustomize expands aliases without a limit. A plugin's configuration may have patches in its strings, and a
+	// file that only a plugin lists may be a patch or any other text.
+	var problems []manifest.Problem
+	if isManifest {
+		problems = manifest.CheckSyntax(in.name, in.data)
+	}
+	if isManifest && bytes.Contains(in.data, []byte(konfig.BuiltinPluginApiVersion)) || !isManifest && !isSource {
+		problems = append(problems, manifest.CheckAliases(in.name, in.data)...)
+	}
+	if err := firstProblem(problems); err != nil {
 		return nil, err
 	}
-	if err := checkPlugins(in.data); err != nil {
-		return nil, err
+
+	data, err := in.data, checkPlugins(in.data)
+	switch {
+	case err != nil:
+	case s.env:
+		data, err = decodeEnvFile(data)
+	case isManifest && !isSource:
+		data = withoutEscapes(manifest.FlattenEncrypted(in.name, data))
 	}
-	s, listed := f.sources[path]
-	if s.env {
-		return decodeEnvFile(in.data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", in.name, err)
 	}
-	if listed {
-		return in.data, nil
+	return data, nil
+}
+
+// withoutEscapes encodes JSON again, because kustomize reads it as YAML, which has neither `\/` nor surrogate pairs.
+// It returns any other text unchanged.
+func withoutEscapes(data []byte) []byte {
+	text := bytes.TrimPrefix(data, []byte("\uFEFF"))
+	if !bytes.Contains(text, []byte(`\`)) || !json.Valid(text) {
+		return data
 	}
-	if err := checkAliases(in.data, bytes.Contains(in.data, []byte(konfig.BuiltinPluginApiVersion))); err != nil {
-		return nil, err
+	var value any
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	_ = decoder.Decode(&value)    // the text is valid
+	text, _ = json.Marshal(value) // the value came from JSON
+	return text
+}
+
+func firstProblem(problems []manifest.Problem) error {
+	if len(problems) == 0 {
+		return nil
 	}
-	f.manifests = append(f.manifests, in)
-	return manifest.FlattenEncrypted(in.name, in.data), nil
+	return errors.New(problems[0].String())
 }

@@ -36,25 +36,13 @@ func checkKustomization(k *types.Kustomization, generators []generator) error {
 		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
 	}
 	// Each entry is either the path of a plugin's configuration or the configuration itself, so it is checked as both.
-	plugins := slices.Concat(k.Generators, k.Transformers, k.Validators)
-	for _, inline := range plugins {
+	for _, inline := range slices.Concat(k.Generators, k.Transformers, k.Validators) {
 		if err := checkPlugins([]byte(inline)); err != nil {
 			return err
 		}
 	}
 
-	paths := slices.Concat(plugins, k.Resources, k.Bases, k.Components, k.Crds, k.Configurations, []string{k.OpenAPI["path"]}) //nolint:staticcheck // as above
-	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) {                                                            //nolint:staticcheck // as above
-		paths = append(paths, p.Path)
-	}
-
-	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // as above
-		paths = append(paths, string(p))
-	}
-	for _, r := range k.Replacements {
-		paths = append(paths, r.Path)
-	}
-
+	paths := manifestsOf(k)
 	for _, s := range generators {
 		paths = append(paths, s.EnvSource)
 		paths = append(paths, s.EnvSources...)
@@ -63,6 +51,22 @@ func checkKustomization(k *types.Kustomization, generators []generator) error {
 		}
 	}
 	return checkPaths(paths...)
+}
+
+// manifestsOf returns the paths that a kustomization lists outside its generators. Some may be inline YAML instead.
+func manifestsOf(k *types.Kustomization) []string {
+	paths := slices.Concat(k.Generators, k.Transformers, k.Validators, k.Resources, k.Components, k.Crds, k.Configurations)
+	paths = slices.Concat(paths, k.Bases, []string{k.OpenAPI["path"]}) //nolint:staticcheck // as above
+	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) {    //nolint:staticcheck // as above
+		paths = append(paths, p.Path)
+	}
+	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // as above
+		paths = append(paths, string(p))
+	}
+	for _, r := range k.Replacements {
+		paths = append(paths, r.Path)
+	}
+	return paths
 }
 
 // pathKeys are the fields from which the built-in plugins load files.

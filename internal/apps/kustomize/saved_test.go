@@ -12,7 +12,7 @@ func TestFilesAsSaved(t *testing.T) {
 		kustomization: listsA + "patches:\n- path: patch.yaml\nconfigMapGenerator:\n- name: b\n  envs: [b.env]\n",
 		"a.yaml":      configMap("a", "0"),
 		"patch.yaml":  configMap("a", "1"),
-		"b.env":       "v=2\n",
+		"b.env":       "u=1\nv=2\nw=3\n",
 	}
 	for name := range clean {
 		for form, text := range testkit.Saved(clean[name]) {
