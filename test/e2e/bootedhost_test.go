@@ -19,14 +19,11 @@ type bootedHost struct {
 	t *testing.T
 }
 
-// bootHost boots a host, after setUp has configured it. The unit is neither enabled nor started.
-func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bootedHost {
+// newBlankHost returns a blank host that is powered off.
+func newBlankHost(t *testing.T) bootedHost {
 	t.Helper()
 	testenv.Need(t, "root", systemdhost.Systemd)
 	h := bootedHost{&systemdhost.Host{Dir: t.TempDir()}, t}
-	// The limits need CAP_SYS_RESOURCE.
-	unit := regexp.MustCompile(`(?m)^(Limit|OOMScoreAdjust).*\n`).ReplaceAllString(read(t, "../../deploy/systemd/holdfast.service"), "")
-	binaries := strings.NewReplacer("/usr/bin/holdfast-guard", guardScript, "/usr/bin/holdfast", holdfastBin)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(h.Logs())
@@ -35,6 +32,16 @@ func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bo
 			t.Error(err)
 		}
 	})
+	return h
+}
+
+// bootHost boots a host, after setUp has configured it. The unit is neither enabled nor started.
+func bootHost(t *testing.T, args string, setUp func(*systemdhost.Host) error) bootedHost {
+	t.Helper()
+	h := newBlankHost(t)
+	// The limits need CAP_SYS_RESOURCE.
+	unit := regexp.MustCompile(`(?m)^(Limit|OOMScoreAdjust).*\n`).ReplaceAllString(read(t, "../../deploy/systemd/holdfast.service"), "")
+	binaries := strings.NewReplacer("/usr/bin/holdfast-guard", guardScript, "/usr/bin/holdfast", holdfastBin)
 	if err := errors.Join(
 		h.Write("/etc/units/holdfast.service", binaries.Replace(unit)),
 		h.Write("/etc/default/holdfast", `HOLDFAST_ARGS="--node-name edge-1 `+args+`"`),
