@@ -28,8 +28,8 @@ LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: those of a cluster, and all.
 CLUSTER     := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
-# Earlier releases, which tests upgrade from.
-RELEASES    := $(addprefix $(BIN)/tools/,v0.1.0 v0.2.0 v0.3.0 v0.4.0 v0.5.0 v0.6.0 v0.7.0 v0.8.0 v0.9.0 v0.10.0)
+# The last release, which tests upgrade from.
+LAST_RELEASE := $(BIN)/tools/v0.11.0
 AS_ROOT     := $(filter 0,$(shell id -u))
 ON_DEBIAN   := $(shell grep -sx ID=debian /etc/os-release)
 ROOT_DIR    ?= /var/lib/holdfast
@@ -168,10 +168,10 @@ triplet-arm64 := aarch64-linux-gnu
 # The layers of the full tier, and what each needs. The guest runs alone, because its programs miss their timeouts
 # if it has less than a core.
 LAYERS            := unit integration+lifetime guest e2e
-needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool v0.10.0)
-needs-lifetime    := build $(RELEASES)
+needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool) $(LAST_RELEASE)
+needs-lifetime    := build $(LAST_RELEASE)
 needs-guest       := build images $(NFPM) $(addprefix $(BIN)/tools/,controlplane upstream-kubelet)
-needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(RELEASES)
+needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(LAST_RELEASE)
 
 test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over three hours on two cores (root; LAYERS=, RESUME=1)
 	@./test/runner/run $(LAYERS)
@@ -225,7 +225,7 @@ lifetime: $(needs-lifetime) ## an operator's steps and accidents in random order
 ageing: build $(BIN)/tools/kubectl ## check that thousands of pods and rollouts leave nothing in the node: hours (root; HOLDFAST_AGEING_PODS=5000)
 	@./test/runner/run ageing
 
-long: $(needs-integration) $(needs-guest) $(needs-e2e) ## long loads and waits, further releases and variants, and every memory leak in a guest: hours (root)
+long: $(needs-integration) $(needs-guest) $(needs-e2e) ## long loads and waits, further variants, and every memory leak in a guest: hours (root)
 	@./test/runner/run long
 
 silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check that a healthy, busy node sends no notification for an hour (root)
@@ -346,41 +346,8 @@ $(BIN)/tools/weed:
 $(BIN)/tools/traefik: examples/ingress/traefik.yaml
 	@$(call from-conda,traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<))
 
-$(BIN)/tools/v0.1.0:
-	@./hack/build-release $(@F) 510cb0b $@
-
-$(BIN)/tools/v0.2.0:
-	@./hack/build-release $(@F) 82b71b6c $@
-
-$(BIN)/tools/v0.3.0:
-	@./hack/build-release $(@F) 78c9920c $@
-
-$(BIN)/tools/v0.4.0:
-	@./hack/build-release $(@F) 9cc9fd2c $@
-
-$(BIN)/tools/v0.5.0:
-	@./hack/build-release $(@F) 484c324f $@
-
-$(BIN)/tools/v0.6.0:
-	@./hack/build-release $(@F) 5387235e $@
-
-$(BIN)/tools/v0.7.0:
-	@./hack/build-release $(@F) 074ccfd0 $@
-
-$(BIN)/tools/v0.8.0:
-	@./hack/build-release $(@F) 821df106 $@
-
-$(BIN)/tools/v0.9.0:
-	@./hack/build-release $(@F) 264ceaf3 $@
-
-$(BIN)/tools/v0.10.0:
-	@./hack/build-release $(@F) 3a897b2a $@ holdfast-provisioner holdfast-metrics-server
-
-# These are links to the first release and to the latest.
-$(BIN)/tools/first-release: $(BIN)/tools/v0.1.0
-$(BIN)/tools/released: $(BIN)/tools/v0.10.0
-$(BIN)/tools/first-release $(BIN)/tools/released:
-	@rm -rf $@ && ln -s $(<F) $@
+$(LAST_RELEASE):
+	@./hack/build-release $(@F) c0eb4045 $@ holdfast-provisioner holdfast-metrics-server
 
 # Debian's build of Prometheus lacks Kubernetes discovery.
 $(BIN)/tools/prometheus:

@@ -75,7 +75,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          fetch-depth: 0 # earlier releases are built from their commits
+          fetch-depth: 0 # the last release is built from its commit
       - uses: mamba-org/setup-micromamba@v3 # for Traefik
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

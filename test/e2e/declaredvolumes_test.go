@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -51,36 +50,6 @@ func TestMistypedMountPath(t *testing.T) {
 
 	write("/data/tables")
 	n.awaitEnd(health.DataLeftBehind, "web")
-}
-
-// TestHiddenDataHoldsChanges upgrades a node whose container has its data in a VOLUME, with an edit pending.
-func TestHiddenDataHoldsChanges(t *testing.T) {
-	t.Parallel()
-	testenv.Need(t, "root")
-	forEachRelease(t, func(t *testing.T, released string) {
-		hostDir := t.TempDir() // removed only after the node, which would create it again
-		n := newIsolatedHost(t).newNode(t)
-		n.mustShell(released + " up --detach --node-name edge-1; " + released + " image load " + databaseImage(t))
-		in := n.openInstance()
-		n.instances[in.ID] = in
-		app := strings.Replace(fmt.Sprintf(vault, "edit: first", hostDir), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
-		n.write("vault.yaml", app)
-		n.eventually("the container writes", func() error {
-			_, err := n.try("kubectl", "exec", "deployment/vault", "--", "/demo", "write", "/data/tables/note", "precious")
-			return err
-		})
-		n.stopAgent()
-		n.write("vault.yaml", strings.Replace(app, "edit: first", "edit: second", 1))
-		n.up()
-
-		n.awaitState("vault", "Held", "would erase /data/tables")
-		n.fails("holdfast stop vault", "would erase /data/tables")
-		n.followRemedy(health.VolumeHidden, "")
-		n.holdfast("restart", "vault")
-		n.eventually("the edit is applied", func() error { return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "edit: second") })
-		n.mustShell("grep precious " + n.disk("default/vault", lifecycle.StateBound).Path + "/tables/note")
-		n.awaitEnd(health.VolumeHidden, "")
-	}, "v0.4.0")
 }
 
 // databaseImage returns the archive of an image that declares the VOLUME /data/tables.

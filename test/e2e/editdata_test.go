@@ -222,52 +222,6 @@ func TestMoveOfAClaim(t *testing.T) {
 	n.wantNothingLeftBehind("db")
 }
 
-// TestUpgradeAppliesNoHeldEdit upgrades a node that holds edits which the present rules would apply.
-func TestUpgradeAppliesNoHeldEdit(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		dir := t.TempDir()
-		testkit.WriteFile(t, dir+"/b/note", "precious")
-		n := newIsolatedHost(t).newNode(t)
-		n.mustShell(released + " up --detach --node-name edge-1; " + released + " image load " + databaseImage(t))
-		in := n.openInstance()
-		n.instances[in.ID] = in
-		db := func(name, spec, data string) string {
-			return atOnce(demoWorkload("Deployment", name, spec, "holdfast.local/db:latest", "serve", mountsData, hostData(dir+data)))
-		}
-		moved := strings.Replace(db("moved", "", "/a"), "db:latest", "demo:latest", 1)
-		n.write("moved.yaml", moved)
-		n.write("scaled.yaml", db("scaled", "", "/b"))
-		before := n.waitForApp("moved") + n.waitForApp("scaled")
-
-		moved = strings.Replace(moved, "mountPath: /data", "mountPath: /srv", 1)
-		n.write("moved.yaml", moved)
-		n.write("scaled.yaml", db("scaled", "replicas: 2", "/b"))
-		n.write("copy.yaml", db("copy", "", "/b"))
-		awaitHolds := func(cause string) {
-			t.Helper()
-			for _, name := range []string{"moved", "scaled", "copy"} {
-				n.awaitState(name, "Held", cause)
-			}
-		}
-		awaitHolds("")
-
-		for range 2 {
-			n.stopAgent()
-			n.up()
-			awaitHolds("pending when Holdfast was upgraded")
-		}
-		if got := n.waitForApp("moved") + n.waitForApp("scaled"); got != before {
-			t.Errorf("got the containers %s, want %s", got, before)
-		}
-
-		n.write("moved.yaml", strings.Replace(moved, "annotations: {", "annotations: {holdfast.dev/retry: now, ", 1))
-		n.waitForApp("moved", "/srv")
-		n.awaitState("scaled", "Held", "upgraded")
-		n.holdfast("down")
-	}, "v0.6.0")
-}
-
 // TestRestoreRetainsPause restores the data of paused applications whose next version waits in their files.
 func TestRestoreRetainsPause(t *testing.T) {
 	t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
 
@@ -52,6 +53,12 @@ func (i *inbox) String() string {
 // bootGuardedHost boots a host on which a binary runs the pod web under the unit.
 func bootGuardedHost(t *testing.T, binary string) guardedHost {
 	t.Helper()
+	return bootGuardedHostAs(t, binary, "")
+}
+
+// bootGuardedHostAs is like bootGuardedHost, with the content of instance.json unless that is empty.
+func bootGuardedHostAs(t *testing.T, binary, identity string) guardedHost {
+	t.Helper()
 	h := guardedHost{inbox: new(inbox)}
 	h.bootedHost = bootHost(t, "--config "+settingsFile, func(h *systemdhost.Host) error {
 		unit := read(t, filepath.Join(h.Dir, "etc/units/holdfast.service"))
@@ -59,6 +66,9 @@ func bootGuardedHost(t *testing.T, binary string) guardedHost {
 		return h.Write("/etc/units/holdfast.service", unit)
 	})
 	h.configure(webhookSettings)
+	if identity != "" {
+		h.writeFile(filepath.Join(instance.DefaultRoot, instance.IdentityFile), identity)
+	}
 	h.must("mkdir /var/lib/bin /var/lib/libexec; cp " + guardScript + " " + installedGuard)
 	h.must("mkdir /var/lib/libexec/holdfast; cp " + filepath.Dir(ctrBin) + "/holdfast-notify /var/lib/libexec/holdfast")
 	h.must("ln -s " + binary + " " + installedBinary + "; systemctl enable --now holdfast")
@@ -153,35 +163,50 @@ func TestFailedUpgrade(t *testing.T) {
 // TestUpgradeFailsAtNextBoot also shows that the last release runs on what this version has written.
 func TestUpgradeFailsAtNextBoot(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		h := bootGuardedHost(t, released)
-		h.must("touch /run/first-boot")
-		if err := h.upgradeTo(`test -e /run/first-boot && exec ` + holdfastBin + ` "$@"`); err != nil {
-			t.Fatal(err)
-		}
-		h.wantAgent(holdfastBin)
+	forEachNodeAge(t, testUpgradeFailsAtNextBoot)
+}
 
-		h.writeFile("/var/lib/holdfast/manifests/notes.yaml", claimAndPod("notes", "4Mi", ""))
-		h.writeFile("/var/lib/holdfast/manifests/app.yaml", demoWorkload("Deployment", "app", "", demoImage, "serve", "", ""))
-		h.eventually("holdfast kubectl exec notes-edge-1 -- /demo write /data/note retained")
-		h.eventually("holdfast kubectl exec deployment/app -- /demo echo")
-		h.must("holdfast kubectl create secret generic precious")
-		h.configure(webhookSettings + "disks: {waitForMounts: true}") // the release rejects this field
-		h.must("holdfast restart")
+func testUpgradeFailsAtNextBoot(t *testing.T, identity string) {
+	released := releasedBinary(t)
+	h := bootGuardedHostAs(t, released, identity)
+	container := h.container()
+	h.must("holdfast kubectl create serviceaccount robot")
+	releasedToken := h.must("holdfast kubectl create token robot --duration=24h")
+	h.must("touch /run/first-boot")
+	if err := h.upgradeTo(`test -e /run/first-boot && exec ` + holdfastBin + ` "$@"`); err != nil {
+		t.Fatal(err)
+	}
+	h.wantAgent(holdfastBin)
 
-		h.reboot()
-		h.serveWebhook()
-		h.wantAgent(released)
-		h.wantMessage("UpgradeFailed")
-		h.eventually("holdfast kubectl exec notes-edge-1 -- /demo cat /data/note | grep retained")
-		h.eventually("holdfast kubectl exec deployment/app -- /demo echo")
-		h.must("holdfast kubectl get secret precious")
-		h.eventually(released + " status")
+	h.writeFile("/var/lib/holdfast/manifests/notes.yaml", claimAndPod("notes", "4Mi", ""))
+	h.writeFile("/var/lib/holdfast/manifests/app.yaml", demoWorkload("Deployment", "app", "", demoImage, "serve", "", ""))
+	h.eventually("holdfast kubectl exec notes-edge-1 -- /demo write /data/note retained")
+	h.eventually("holdfast kubectl exec deployment/app -- /demo echo")
+	h.must("holdfast kubectl create secret generic precious")
+	upgradedToken := h.must("holdfast kubectl create token robot --duration=24h")
+	h.configure(webhookSettings + "kubelet: {maxPods: 50}")
+	h.must("holdfast restart")
+	if got := h.container(); got != container {
+		t.Errorf("the container is process %s, want %s", got, container)
+	}
+	h.configure(webhookSettings + "newField: true") // like any field that the last release does not know
 
-		// The operator's next edit applies again.
-		h.configure("apiPort: 6444")
-		h.must(released + " restart; grep :6444 /var/lib/holdfast/admin.kubeconfig")
-	}, "v0.3.0")
+	h.reboot()
+	h.serveWebhook()
+	h.wantAgent(released)
+	h.wantMessage("UpgradeFailed")
+	h.eventually("holdfast kubectl exec notes-edge-1 -- /demo cat /data/note | grep retained")
+	h.eventually("holdfast kubectl exec deployment/app -- /demo echo")
+	h.must("holdfast kubectl get secret precious")
+	for _, token := range []string{releasedToken, upgradedToken} {
+		h.must(whoAmI(instance.DefaultRoot, token) + " | grep " + robotUser)
+	}
+	h.wantProblem(health.UpgradeFailed, "did not reach a ready node")
+	h.wantProblem(health.SettingsFallback, "newField")
+
+	// The operator's next edit applies again.
+	h.configure("apiPort: 6444")
+	h.must(released + " restart; grep :6444 /var/lib/holdfast/admin.kubeconfig")
 }
 
 func TestUpgradeProvesItselfAtNextBoot(t *testing.T) {

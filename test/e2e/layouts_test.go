@@ -14,8 +14,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // layouts are the ways to write an application. Each returns the files for its documents.
@@ -147,64 +145,4 @@ func TestLayouts(t *testing.T) {
 		t.Errorf("the objects (-fresh +edited):\n%s", diff)
 	}
 	n.eventually("no problem is left", n.hasErrors())
-}
-
-// TestUpgradeDuringEdits upgrades a node of 0.4.0 whose files and charts are held, rolled back, failed and on
-// trial, and then puts that release back.
-func TestUpgradeDuringEdits(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		n := newIsolatedHost(t).newNode(t)
-		startReleased := func() { n.mustShell(released + " up --detach --node-name edge-1") }
-		startReleased()
-		in := n.openInstance()
-		n.instances[in.ID] = in
-
-		each := func(state string, f func(name string)) { f(state + "-file"); f(state + "-chart") }
-		write := func(state string, app func(name string) string) {
-			n.write(state+"-file.yaml", app(state+"-file"))
-			n.write(state+"-chart.yaml", n.inlineChart(state+"-chart", app(state+"-chart")))
-		}
-		running := func() (ids string) {
-			for _, state := range []string{"held", "back", "trial"} {
-				each(state, func(name string) { ids += n.waitForApp(name) })
-			}
-			return ids
-		}
-		for _, state := range []string{"held", "back", "trial", "failed"} {
-			write(state, func(name string) string { return server(name, "", "") })
-		}
-		running()
-		each("failed", func(name string) { n.waitForApp(name) })
-
-		write("held", func(name string) string { return strings.Replace(server(name, "", ""), demoImage, absentImage, 1) })
-		write("back", func(name string) string { return server(name, "command: [/absent]", "") })
-		write("failed", func(name string) string {
-			return server(name, "command: [/absent]", "") + demoWorkload("Job", name+"-migrate", "", demoImage, "echo", "", "restartPolicy: Never")
-		})
-		reportsAll := func() {
-			t.Helper()
-			for state, code := range map[string]health.Code{"held": health.ManifestNotApplied, "back": health.RolledBack, "failed": health.RolloutFailed} {
-				each(state, func(name string) { n.waitForFileProblem(code, name+".yaml") })
-			}
-		}
-		reportsAll()
-		write("trial", func(name string) string { return server(name, "env: [{name: V, value: new}]", "") })
-		each("trial", func(name string) { n.waitForApp(name, "Value:new") })
-		before := running()
-
-		for i, start := range []func(){func() { n.up() }, startReleased, func() { n.up() }} {
-			n.stopAgent()
-			start()
-			reportsAll()
-			if got := running(); got != before {
-				t.Fatalf("containers after start %d:\ngot  %s\nwant %s", i, got, before)
-			}
-		}
-		each("trial", func(name string) { n.awaitState(name, "Good", "") })
-		each("failed", func(name string) {
-			n.holdfast("rollback", name+".yaml")
-			n.waitForApp(name, "Command:[]")
-		})
-	}, "v0.4.0")
 }

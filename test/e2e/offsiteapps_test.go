@@ -254,26 +254,25 @@ func TestCorruptMetadata(t *testing.T) {
 	n.mustShell("cd " + data + "; grep good note; rmdir cache; test ! -e thumbs")
 }
 
-// TestRepositoryOfRelease continues and copies a repository in which 0.4.0 has stored zeros for a file.
-func TestRepositoryOfRelease(t *testing.T) {
+// TestRepositoryOfLastRelease continues and copies a repository that the last release writes to as well.
+func TestRepositoryOfLastRelease(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
-	forEachRelease(t, func(t *testing.T, released string) {
-		m := &backupModel{repo: newRepository(t)}
-		m.node = newIsolatedHost(t).startNode(t, m.repo.settings(""))
-		m.write("app.yaml", claimAndPod("app", "10Mi", ""))
-		m.data = m.disk("default/app", lifecycle.StateBound).Path
-		m.holdfast("down")
+	released := releasedBinary(t)
+	m := &backupModel{repo: newRepository(t)}
+	m.node = newIsolatedHost(t).startNode(t, m.repo.settings(""))
+	m.write("app.yaml", claimAndPod("app", "10Mi", ""))
+	m.data = m.disk("default/app", lifecycle.StateBound).Path
+	m.holdfast("down")
 
-		m.mustShell("cd " + m.data + `; mkdir $'M\xfcller'; echo contract >$'M\xfcller/file'; ` + released + " backup --now")
-		m.record()
-		m.mustShell("cd " + m.data + `; mv $'M\xfcller' $'M\xf6ller'; ` + released + " backup --now")
-		m.backUp()
-		m.mustShell(released + " restore --latest --overwrite; " + released + " backup --now") // after a fallback
-		m.record()
-		m.copy()
-		for _, b := range m.backups {
-			m.verify(b)
-		}
-	}, "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
+	m.mustShell("cd " + m.data + `; mkdir $'M\xfcller'; echo contract >$'M\xfcller/file'; ` + released + " backup --now")
+	m.record()
+	m.mustShell("cd " + m.data + `; mv $'M\xfcller' $'M\xf6ller'; ` + released + " backup --now")
+	m.backUp()
+	m.mustShell(released + " restore --latest --overwrite; " + released + " backup --now") // after a fallback
+	m.record()
+	m.copy()
+	for _, b := range m.backups {
+		m.verify(b)
+	}
 }

@@ -4,8 +4,6 @@ package e2e
 
 import (
 	"testing"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // TestChangedConfigMaps changes what running pods have read. Each subtest has applications of its own.
@@ -43,45 +41,4 @@ func testEditedConfigRuns(t *testing.T, n *node) {
 	n.awaitState("file", "RolledBack", "keeps exiting")
 	n.awaitState("chart", "RolledBack", "keeps exiting")
 	runs("8002", "4")
-}
-
-// TestDefaultsOnAnUpgradedNode checks that neither the default strategy nor restartOnChange restarts a container.
-func TestDefaultsOnAnUpgradedNode(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		database := func(name string) string {
-			return demoWorkload("Deployment", name, "", demoImage, "serve", mountsData, hostData(t.TempDir()))
-		}
-		file, chart := database("file"), database("chart")
-		host := newIsolatedHost(t)
-		n := host.newNode(t)
-		n.mustShell(released + " up --detach --node-name edge-1")
-		in := n.openInstance()
-		n.instances[in.ID] = in
-		site := func(page string) {
-			n.write("site.yaml", configMap("site", "page: "+page)+
-				demoWorkload("Deployment", "site", recreate, demoImage, "serve", mountsData, "volumes: [{name: data, configMap: {name: site}}]"))
-		}
-		running := func() string { return n.waitForApp("file") + n.waitForApp("chart") + n.waitForApp("site") }
-		n.write("file.yaml", file)
-		n.write("chart.yaml", n.inlineChart("chart", chart))
-		site("one")
-		before := running()
-
-		n.stopAgent()
-		n.up()
-		n.awaitStrategy("file", "Recreate")
-		n.awaitStrategy("chart", "Recreate")
-		site("two")
-		n.awaitProblem(health.ConfigOutdated, "site")
-		n.holdfast(append([]string{"restart", "--node-name", n.name}, host.configFlags(t, "restartOnChange: true")...)...)
-		n.contains(string(n.awaitProblem(health.ConfigOutdated, "site").Hint), `"holdfast restart site"`)
-		if got := running(); got != before {
-			t.Errorf("containers: got %s, want %s", got, before)
-		}
-
-		n.repair(health.ConfigOutdated, "site")
-		site("three")
-		n.awaitOutput("kubectl get pods -l app=site -o yaml", "holdfast.dev/reconfigured-at")
-	}, "v0.5.0")
 }

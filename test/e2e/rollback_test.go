@@ -434,30 +434,6 @@ func TestRollbacksAreChecked(t *testing.T) {
 	n.prints("Bound", "get", "pvc", "data-store-1", "-o", "jsonpath={.status.phase}{.metadata.ownerReferences}{.metadata.deletionTimestamp}")
 }
 
-// TestRollbackOnAnUpgradedNode checks that such a node only gives a hint.
-func TestRollbackOnAnUpgradedNode(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		n := newIsolatedHost(t).newNode(t)
-		n.mustShell(released + " up --detach --node-name edge-1")
-		in := n.openInstance()
-		n.instances[in.ID] = in
-		n.write("web.yaml", demoWorkload("Deployment", "web", recreate, demoImage, "serve", "", ""))
-		before := n.waitForApp("web")
-		n.stopAgent()
-		n.up()
-		if got := n.waitForApp("web"); got != before {
-			t.Errorf("the upgrade has replaced a container: got %s, want %s", got, before)
-		}
-
-		n.write("web.yaml", demoWorkload("Deployment", "web", recreate, demoImage, "serve", "command: [/absent]", ""))
-		n.waitForFileProblem(health.RolloutFailed, "web.yaml", "automaticRollback: true")
-		n.awaitOutput("kubectl get deployment web -o yaml", "/absent")
-		n.holdfast("rollback", "web.yaml")
-		n.waitForApp("web", "Command:[]")
-	}, "v0.3.0")
-}
-
 // testRestartOnChange changes a ConfigMap in a file, and a Secret with kubectl.
 func testRestartOnChange(t *testing.T, n *node) {
 	const env = "envFrom: [{configMapRef: {name: settings}}, {secretRef: {name: login}}]"

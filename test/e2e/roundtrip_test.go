@@ -83,7 +83,7 @@ func TestRoundTripsAfterUpgrade(t *testing.T) {
 	if !inPrivateVar(t) {
 		return
 	}
-	released := mustAbs(filepath.Join(binDir, "tools", "v0.10.0", "holdfast"))
+	released := releasedBinary(t)
 	h := newHomeServer(t)
 	upReleased := func() {
 		h.runAs(released, append([]string{"up", "--detach", "--node-name", h.name, "--api-port", "0", "--kubelet-port", "0"}, h.flags...)...)

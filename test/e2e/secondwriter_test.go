@@ -159,48 +159,6 @@ func TestHandover(t *testing.T) {
 	n.handOver(dir, "third", func() { n.write("db.yaml", inRevision(lockingDatabase("third", dir, ""), 3)+neverReady) })
 }
 
-// TestUpgradeAdoptsOneWriter upgrades a node whose workloads would not wait, and a node with replicas on one directory.
-func TestUpgradeAdoptsOneWriter(t *testing.T) {
-	t.Parallel()
-	for replicas, adopts := range map[int]bool{1: true, 2: false} {
-		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
-			t.Parallel()
-			forEachRelease(t, func(t *testing.T, released string) {
-				dir := t.TempDir()
-				n := newIsolatedHost(t).newNode(t)
-				n.mustShell(released + " up --detach --node-name edge-1")
-				in := n.openInstance()
-				n.instances[in.ID] = in
-				write := func(replicas int) {
-					n.write("web.yaml", demoWorkload("Deployment", "web", fmt.Sprint("replicas: ", replicas), demoImage, "serve", mountsData, hostData(dir)))
-				}
-				write(replicas)
-				n.awaitWriters("web", replicas)
-				before := n.waitForApp("web")
-
-				n.stopAgent()
-				n.up()
-				n.eventually("the node has decided", func() error {
-					state, _ := os.ReadFile(in.Path("state", "writers.json"))
-					return containsAll(string(state), map[bool]string{true: "adopted", false: "declinedFor"}[adopts])
-				})
-				if got := n.waitForApp("web"); got != before {
-					t.Errorf("the upgrade has replaced a container: got %s, want %s", got, before)
-				}
-
-				write(3)
-				if adopts {
-					n.awaitProblem(health.DataInUse, "web")
-					n.awaitWriters("web", 1)
-				} else {
-					n.awaitWriters("web", 3)
-					n.awaitProblem(health.RolloutSharesData, "web")
-				}
-			}, "v0.6.0")
-		})
-	}
-}
-
 // TestRolloutAfterInterruptedScaling starts from what upstream's controller leaves if a Deployment is scaled down while
 // a rollout's new ReplicaSet already has the smaller size. That controller alone would never roll out again.
 func TestRolloutAfterInterruptedScaling(t *testing.T) {

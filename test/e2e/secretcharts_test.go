@@ -147,31 +147,6 @@ func testSecretsInGit(t *testing.T) {
 	n.wantNoSecret(outputs)
 }
 
-// TestUpgradeRemovesQuotedSecrets upgrades a node that has stored and published a password in Helm's errors.
-func TestUpgradeRemovesQuotedSecrets(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, func(t *testing.T, released string) {
-		n := newIsolatedHost(t).newNode(t)
-		n.mustShell(released + " up --detach --node-name edge-1")
-		in := n.openInstance()
-		n.instances[in.ID] = in
-
-		n.write("parser.yaml", n.chartWithPassword("parser", "*hunter2", unquotedSecret))
-		n.write("db.yaml", n.chartWithPassword("db", "hunter2", unquotedSecret))
-		n.awaitState("db", "Good", "")
-		n.write("db.yaml", n.chartWithPassword("db", "hunter2", unquotedSecret, "values: {pin: 1234}"))
-		n.awaitState("db", "RolledBack", encodedMarker)
-		n.awaitOutput("kubectl get events", testkit.Marker)
-		n.report() // records the problems
-
-		n.stopAgent()
-		n.up()
-		n.awaitState("db", "RolledBack", "the upgrade failed")
-		n.awaitOutput("kubectl get events", "unknown anchor ***")
-		n.wantNoSecret(map[string]string{"history": n.holdfast("history", "db", "-o", "json")})
-	}, "v0.7.0")
-}
-
 func TestSecretFileWarnings(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)

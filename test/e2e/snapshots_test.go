@@ -72,12 +72,10 @@ func TestSnapshotsOutliveAnEmptiedStore(t *testing.T) {
 	}
 }
 
-func TestBackupOfEarlierReleases(t *testing.T) {
+// TestBackupOfLastRelease checks that a restore brings back the settings too.
+func TestBackupOfLastRelease(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, testBackupOfRelease, "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
-}
-
-func testBackupOfRelease(t *testing.T, released string) {
+	released := releasedBinary(t)
 	n := newIsolatedHost(t).newNode(t, "disks: {directoryClassMap: {local-path: {aliases: [from-the-backup]}}}")
 	file := filepath.Join(t.TempDir(), "node.tar.gz")
 	n.mustShell("holdfast() { " + released + ` "$@"; }

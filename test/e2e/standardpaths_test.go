@@ -8,12 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
-	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // inPrivateVar runs the calling test again in a mount namespace with an empty /var/log and /var/lib, and
@@ -92,14 +90,6 @@ func TestStandardPaths(t *testing.T) {
 	other.up()
 	other.waitForStatus("/var/log does not lead to this node's files")
 	other.holdfast("uninstall", "--yes")
-
-	// 0.2.0 created no links.
-	kill(t, n.report().PID)
-	if err := errors.Join(syscall.Unmount("/var/log/containers", 0), os.RemoveAll(n.root+"/logs/containers")); err != nil {
-		t.Fatal(err)
-	}
-	n.up()
-	testkit.Until(t, "a running container gets its link", func() bool { return len(glob(t, "/var/log/containers/reader_*")) == 1 })
 
 	n.importCSIPlugin()
 	program := filepath.Join(t.TempDir(), "plugin")

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// statefulApp has all that later releases have new defaults for: a claim without a strategy, and a ConfigMap
-// without an annotation. No pod uses its second ConfigMap.
+// statefulApp has a claim without a strategy, and a ConfigMap without an annotation, so that defaults apply.
+// No pod uses its second ConfigMap.
 func statefulApp(name string) string {
 	return demoWorkload("Deployment", name, "", demoImage, "serve",
 		"env: [{name: V, value: old}], envFrom: [{configMapRef: {name: "+name+"}}], volumeMounts: [{name: d, mountPath: /d}]",
@@ -30,7 +30,7 @@ func statefulApp(name string) string {
 // A stateNode has applications in pairs, a file and a chart, whose names begin with that of the pair.
 type stateNode struct {
 	*node
-	released string // the binary of the earlier release
+	released string // the binary of the last release
 }
 
 // pairStates returns the state in which each pair meets the upgrade.
@@ -124,7 +124,7 @@ func (n stateNode) unblockRollbacks() {
 	n.kubectl("label", "node", n.name, "rollbacks=allowed")
 }
 
-// enterStates brings about pairStates with the earlier release. silentRegistry never responds.
+// enterStates brings about pairStates with the last release. silentRegistry never responds.
 func (n stateNode) enterStates(silentRegistry string) {
 	n.t.Helper()
 	for pair := range pairStates() {
@@ -157,13 +157,10 @@ func (n stateNode) enterStates(silentRegistry string) {
 }
 
 // TestUpgradeInEveryState upgrades a node that has a file and a chart in each state of an application, puts the
-// earlier release back, and upgrades again. No state changes and no container restarts, and each state can be left.
+// last release back, and upgrades again. No state changes and no container restarts, and each state can be left.
 func TestUpgradeInEveryState(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, testUpgradeInEveryState, "v0.5.0", "v0.6.0", "v0.7.0", "v0.8.0", "v0.9.0", "v0.10.0")
-}
-
-func testUpgradeInEveryState(t *testing.T, released string) {
+	released := releasedBinary(t)
 	host := newIsolatedHost(t)
 	n := stateNode{host.newNode(t), released}
 	startReleased := func() { n.mustShell(released + " up --detach --node-name edge-1 " + strings.Join(n.flags, " ")) }

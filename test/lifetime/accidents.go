@@ -81,13 +81,12 @@ func zeroPages(file string) string {
 
 func damageStore(m *model, _ string) []string {
 	m.storeDamaged = true
-	var commands []string
-	if !m.noFeature {
-		// The snapshots of an earlier installation do not count.
-		id := `$(grep -o '"id": *"[0-9a-f]*' ` + rootDir + `/instance.json | tail -c 7)`
-		commands = []string{until("ls " + rootDir + "/snapshots/snapshot-" + id + "-*.gz")}
+	// The snapshots of an earlier installation do not count.
+	id := `$(grep -o '"id": *"[0-9a-f]*' ` + rootDir + `/instance.json | tail -c 7)`
+	return []string{
+		until("ls " + rootDir + "/snapshots/snapshot-" + id + "-*.gz"),
+		down, zeroPages(rootDir + "/etcd/member/snap/db"), cutPower,
 	}
-	return append(commands, down, zeroPages(rootDir+"/etcd/member/snap/db"), cutPower)
 }
 
 // repairStore follows the remedy, and checks the current manifests out again, since a snapshot may be

@@ -80,10 +80,6 @@ func (h *host) claimPhases() (map[string]string, error) {
 
 // checkBackup restores a backup on a blank machine, and looks there for all that it did not omit.
 func (c *checker) checkBackup(command string, r receipt, phases map[string]string) *violation {
-	if r.file == "" {
-		// Releases before 0.3.0 word their output differently, and write where they are told to.
-		r.file = writtenFile.FindString(command)
-	}
 	if c.spare == nil {
 		c.spare = newBlankHost(c.host.t, c.bin)
 	}

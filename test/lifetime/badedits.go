@@ -89,13 +89,12 @@ type badEdit struct {
 
 // possibleMistakes returns APP:MISTAKE for each application that serves from a workload.
 func possibleMistakes(m *model) (args []string) {
-	// A node from before 0.4.0 does not roll back, and one with an accident must not blame the edit.
-	isHealthy := m.roomy() && !m.registryAway
-	if m.installed == v020 || m.installed == v030 || !isHealthy {
+	// A node with an accident must not blame the edit.
+	if !m.roomy() || m.registryAway {
 		return nil
 	}
 	for _, a := range apps() {
-		if a.kind == "Pod" || !m.running(a) || m.awaitsUpgrade(a) {
+		if a.kind == "Pod" || !m.running(a) {
 			continue
 		}
 		for _, k := range mistakes() {
@@ -111,10 +110,8 @@ const registryApp = "web"
 // While tagMovedFile exists, the registry's tag latest names an image that crashes.
 const tagMovedFile = filesDir + "/tag-moved"
 
-// canUseLatest requires a node that pins images, which one from before 0.5.0 does not.
 func canUseLatest(m *model) bool {
-	pinsImages := !m.installed.before(v050)
-	return pinsImages && m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
+	return m.roomy() && !m.registryAway && m.running(appNamed(registryApp))
 }
 
 func useLatest(m *model, _ string) []string {

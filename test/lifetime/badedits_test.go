@@ -18,7 +18,7 @@ func (c *checker) checkBadEdit(s status) *violation {
 	if edit == nil || !c.model.writable() {
 		return nil
 	}
-	if got := s.application(c.model.broken).State; got != edit.state() && !c.model.released() {
+	if got := s.application(c.model.broken).State; got != edit.state() {
 		return violated(undoesItself, "%s is %q, want %s: %s", c.model.broken, got, edit.state(), s.errors())
 	}
 	ownFile := regexp.MustCompile(filePattern(c.model.broken))

@@ -105,16 +105,9 @@ func (m *model) write(name string, s spec) []string {
 }
 
 func (m *model) writeConfig() string {
-	var adoptedClass, waitForMounts, snapshots, statsPeriod string
+	var statsPeriod string
 	if m.smallHost {
 		statsPeriod = ", volumeStatsAggPeriod: 10s" // the rate of a claim takes two periods
-	}
-	if wasUpgraded := m.binary != m.installed; wasUpgraded {
-		waitForMounts = "  waitForMounts: true\n" // only a new node has this default
-	}
-	if m.hasRecentFeatures() {
-		adoptedClass = fmt.Sprintf("    %s: {hostDir: %s/adopted, adoptFrom: %s}\n", classAdopted, rootDir, adoptDir)
-		snapshots = "snapshots: {interval: 20s}\n"
 	}
 	config := fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
 kind: NodeConfiguration
@@ -125,6 +118,8 @@ disks:
     %s: {hostDir: %s, dirtyVolumePolicy: Wipe}
   directoryClassMap:
     %s: {hostDir: %s/volumes, reclaimPolicy: Retain}
-`, m.maxPods, statsPeriod, classDisk, disksDir, classPool, poolDir)
-	return writeFile(configFile, config+adoptedClass+waitForMounts+snapshots+m.backupSettings()+m.repositorySettings())
+    %s: {hostDir: %s/adopted, adoptFrom: %s}
+snapshots: {interval: 20s}
+`, m.maxPods, statsPeriod, classDisk, disksDir, classPool, poolDir, classAdopted, rootDir, adoptDir)
+	return writeFile(configFile, config+m.backupSettings()+m.repositorySettings())
 }

@@ -39,21 +39,20 @@ const (
 func TestLifetime(t *testing.T) {
 	testenv.Need(t, "root", "loop", "runtime", systemdhost.Systemd, "nft", "mkfs.ext4", "pkill", "zstd")
 	bin := findBinaries(t)
-	noFeature := bin.dirs[current] == bin.dirs[v020]
 	down := &downtimes{}
 	t.Cleanup(func() { t.Logf("downtime after bad edits:%v", down) })
 
-	for name, p := range plans(t, noFeature) {
+	for name, p := range plans(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			v, done := runPlan(t, bin, p, noFeature, down)
+			v, done := runPlan(t, bin, p, down)
 			if v == nil {
 				return
 			}
 			if *flagShorten {
 				done = done.shorten(func(shorter plan) (fails bool) {
 					t.Run("shorter", func(t *testing.T) {
-						again, _ := runPlan(t, bin, shorter, noFeature, &downtimes{})
+						again, _ := runPlan(t, bin, shorter, &downtimes{})
 						fails = again != nil && again.invariant == v.invariant
 					})
 					return fails
@@ -71,16 +70,14 @@ func findBinaries(t *testing.T) binaries {
 			path, err = filepath.EvalSymlinks(path)
 		}
 		if err != nil {
-			t.Fatalf("%v: run \"make build bin/tools/v0.{2..8}.0\"", err)
+			t.Fatalf(`%v: run "make build bin/tools/%s"`, err, lastRelease)
 		}
 		return path
 	}
 	bin := binaries{dirs: map[version]string{current: resolve(*flagBin)}, app: filepath.Join(t.TempDir(), "app")}
-	for _, release := range releases() {
-		// The replay of a plan needs only the release that it installs.
-		if *flagPlan == "" || strings.Contains(*flagPlan+*flagBin, string(release)) {
-			bin.dirs[release] = resolve("../../bin/tools/" + string(release))
-		}
+	// The replay of a plan needs the last release only if it installs that release.
+	if *flagPlan == "" || strings.Contains(*flagPlan, string(lastRelease)) {
+		bin.dirs[lastRelease] = resolve("../../bin/tools/" + string(lastRelease))
 	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", bin.app, "./app")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -91,7 +88,7 @@ func findBinaries(t *testing.T) binaries {
 }
 
 // plans returns the plans that the flags select, by name.
-func plans(t *testing.T, noFeature bool) map[string]plan {
+func plans(t *testing.T) map[string]plan {
 	if *flagPlan != "" {
 		p, err := parsePlan(*flagPlan)
 		if err != nil {
@@ -118,7 +115,7 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 		if *flagChanges > 0 {
 			all[fmt.Sprint("changes=", seed)] = newChangePlan(seed, *flagChanges)
 		} else {
-			all[fmt.Sprint("seed=", seed)] = newPlan(seed, *flagSteps, noFeature)
+			all[fmt.Sprint("seed=", seed)] = newPlan(seed, *flagSteps)
 		}
 	}
 	if *flagSeeds == "" && testkit.Soak {
@@ -140,9 +137,8 @@ func plans(t *testing.T, noFeature bool) map[string]plan {
 }
 
 // runPlan runs a plan on a new host until its first violation, and returns the calls up to there.
-func runPlan(t *testing.T, bin binaries, p plan, noFeature bool, down *downtimes) (*violation, plan) {
+func runPlan(t *testing.T, bin binaries, p plan, down *downtimes) (*violation, plan) {
 	m := newModel()
-	m.noFeature = noFeature
 	h := newHost(t, bin)
 	c := newChecker(h, m, bin)
 	for i, next := range p {

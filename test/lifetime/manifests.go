@@ -79,9 +79,6 @@ func (a app) objects(s spec) string {
 	case a.kind == "StatefulSet":
 		workload += "  volumeClaimTemplates: [{metadata: {name: data}, " + claim + "}]"
 	case a.class != "":
-		if s.careful {
-			workload += "  strategy: {type: Recreate}"
-		}
 		out.WriteString(object("v1", "PersistentVolumeClaim", a.metadata("data"), claim))
 	}
 	out.WriteString(object("apps/v1", a.kind, a.metadata("app"), workload))
@@ -123,12 +120,8 @@ func (a app) podSpec(s spec) string {
 	case a.class == "":
 		volumes = "[{name: data, emptyDir: {}}]"
 	}
-	delay := stopDelay
-	if s.careful {
-		delay = "0s"
-	}
 	return fmt.Sprintf(`{volumes: %s, containers: [{name: app, image: "%s", args: [serve, "%d", "%s", %s], ports: %s, volumeMounts: [{name: data, mountPath: /data}]}]}`,
-		volumes, a.image(s), s.revision, a.filePrefix(), delay, ports)
+		volumes, a.image(s), s.revision, a.filePrefix(), stopDelay, ports)
 }
 
 // chart returns a chart with one template, as a HelmChart's chartContent.

@@ -1,9 +1,6 @@
 package lifetime
 
-import (
-	"maps"
-	"slices"
-)
+import "maps"
 
 // A spec is what an application's manifest says.
 type spec struct {
@@ -14,9 +11,6 @@ type spec struct {
 	latest   bool // its image has the tag that moves
 	layout   layout
 	mistake  mistake
-	// A careful manifest has the strategy Recreate and a pod that stops at once. Any other names no strategy,
-	// and its pod keeps its files open for stopDelay after SIGTERM.
-	careful bool
 
 	// These belong to a chart.
 	renamed bool // its release has another name
@@ -30,29 +24,13 @@ type backup struct {
 	claims    map[string]int
 }
 
-// A version names a binary of Holdfast. Those of releases are in bin/tools, under the same names.
+// A version names a binary of Holdfast. That of the last release is in bin/tools, under the same name.
 type version string
 
 const (
-	v020    version = "v0.2.0"
-	v030    version = "v0.3.0"
-	v040    version = "v0.4.0"
-	v050    version = "v0.5.0"
-	v060    version = "v0.6.0"
-	v070    version = "v0.7.0"
-	v080    version = "v0.8.0"
-	v090    version = "v0.9.0"
-	v0100   version = "v0.10.0"
-	current version = "current" // the binary under test
+	lastRelease version = "v0.11.0"
+	current     version = "current" // the binary under test
 )
-
-// releases returns the versions from which nodes are upgraded.
-func releases() []version { return []version{v020, v030, v040, v050, v060, v070, v080, v090, v0100} }
-
-// before reports whether v is older than a release. As text, v0.10.0 would sort before v0.9.0.
-func (v version) before(release version) bool {
-	return v != current && slices.Index(releases(), v) < slices.Index(releases(), release)
-}
 
 // A model is what the operator and the accidents have done so far.
 type model struct {
@@ -71,9 +49,7 @@ type model struct {
 	usedLatest       bool // a manifest has had the tag latest, whose rollouts need the registry
 	usedWholeDisk    bool // a claim has had a whole disk
 
-	installed version // what the node was created with
-	binary    version // what the node runs now
-	noFeature bool    // the binary under test is 0.2.0 or older
+	binary version // what the node runs now
 
 	broken       string // the application whose manifest is invalid, or has badEdit
 	badEdit      *badEdit
@@ -107,17 +83,8 @@ func (m *model) snapshot() backup {
 	return backup{manifests: maps.Clone(m.manifests), claims: maps.Clone(m.claims)}
 }
 
-// released reports whether the node still runs an earlier release.
+// released reports whether the node still runs the last release.
 func (m *model) released() bool { return m.binary != current }
-
-// awaitsUpgrade reports whether the application's pod must not be replaced yet. Releases up to 0.5.0 start
-// the new pod beside the old one unless the manifest is careful.
-func (m *model) awaitsUpgrade(a app) bool {
-	return m.binary.before(v060) && a.hasData() && !m.manifests[a.name].careful
-}
-
-// hasRecentFeatures reports whether the node runs 0.3.0 or later.
-func (m *model) hasRecentFeatures() bool { return m.binary != v020 && !m.noFeature }
 
 // diskIsAway reports whether the application's volume is on a disk that is not mounted.
 func (m *model) diskIsAway(a app) bool { return m.awayDisk != "" && a.dataDisk() == m.awayDisk }

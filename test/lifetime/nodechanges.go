@@ -49,7 +49,7 @@ func badConfig(m *model, arg string) []string {
 }
 
 func badUpgrades(m *model) []string {
-	if !m.calm() || !m.hasRecentFeatures() {
+	if !m.calm() {
 		return nil
 	}
 	return []string{"fails", "fails" + withReboot, "later" + withReboot}
@@ -79,10 +79,6 @@ func badUpgrade(m *model, arg string) []string {
 	}
 	m.last.keepsContainers = !reboots
 
-	reported := "upgrade was undone"
-	if m.released() {
-		reported = "" // earlier releases do not know the guard
-	}
 	isUndone := "test -L " + installedBinary + " && systemctl is-active holdfast"
-	return slices.Concat(commands, []string{until(isUndone), expectFallback + reported, guard + " forget"})
+	return slices.Concat(commands, []string{until(isUndone), expectFallback + "upgrade was undone", guard + " forget"})
 }

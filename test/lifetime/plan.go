@@ -24,8 +24,6 @@ type traits int
 const (
 	// routine steps work on a released binary, and so may precede an upgrade.
 	routine traits = 1 << iota
-	// recent steps need a feature that 0.2.0 lacks.
-	recent
 	// repair steps end an accident, and are never left out of a plan's selection.
 	repair
 	// data steps copy, replace or endanger the data of claims. Some plans concentrate on them.
@@ -37,9 +35,6 @@ const (
 // possible returns the arguments with which s is possible in m.
 func (s step) possible(m *model) []string {
 	if m.released() && s.traits&routine == 0 {
-		return nil
-	}
-	if s.traits&recent != 0 && !m.hasRecentFeatures() {
 		return nil
 	}
 	return s.args(m)
@@ -145,12 +140,11 @@ func allButChanges(r *rand.Rand) map[string]bool {
 }
 
 // newPlan returns the installation and then n random steps.
-func newPlan(seed uint64, n int, noFeature bool) plan {
+func newPlan(seed uint64, n int) plan {
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := &planner{rand: r, omitted: omissions(r), model: newModel()}
-	p.model.noFeature = noFeature
-	if r.IntN(4) == 0 && !noFeature {
-		p.install(releases()[r.IntN(len(releases()))])
+	if r.IntN(4) == 0 {
+		p.install(lastRelease)
 	} else {
 		p.install(current)
 	}

@@ -11,8 +11,8 @@ import (
 func TestPlansCanBeReplayed(t *testing.T) {
 	used := map[string]bool{}
 	for seed := range uint64(200) {
-		p := newPlan(seed, 30, false)
-		if diff := cmp.Diff(newPlan(seed, 30, false), p); diff != "" {
+		p := newPlan(seed, 30)
+		if diff := cmp.Diff(newPlan(seed, 30), p); diff != "" {
 			t.Fatalf("seed %d gives two plans:\n%s", seed, diff)
 		}
 		if got, err := parsePlan(p.String()); err != nil || !slices.Equal(got, p) {

@@ -10,15 +10,15 @@ const claimMi = 8
 
 func steps() []step {
 	return []step{
-		{"install", 0, 0, ifNew(string(current), string(v020), string(v030), string(v040), string(v050), string(v060), string(v070), string(v080), string(v090), string(v0100)), install},
+		{"install", 0, 0, ifNew(string(current), string(lastRelease)), install},
 		{"webhook", 0, 0, when(func(m *model) bool { return m.edits == 1 }), addWebhook},
 		{"upgrade", 6, routine | repair, when(func(m *model) bool { return m.released() && (m.broken == "" || m.badEdit != nil) }), upgrade},
 
 		{"add", 6, routine | repair, each(canAdd), add},
 		{"remove", 2, routine, each(canEdit), remove},
 		{"edit", 2, routine, each(canRollOut), edit},
-		{"move", 2, recent, possibleMoves, move},
-		{"use-latest", 2, recent, when(canUseLatest), useLatest},
+		{"move", 2, 0, possibleMoves, move},
+		{"use-latest", 2, 0, when(canUseLatest), useLatest},
 		{"break", 1, routine, each(canBreak), breakManifest},
 		{"fix", 4, routine | repair, when(func(m *model) bool { return m.broken != "" && m.writable() }), fixManifest},
 		{"bad-edit", 4, routine | change, possibleMistakes, makeMistake},
@@ -27,53 +27,53 @@ func steps() []step {
 		{"roll-back", 4, repair, when(canRollBack), rollBack},
 		{"checkout", 2, 0, when((*model).calm), checkout},
 		{"scale", 1, routine, each(canScale), scale},
-		{"replace-pod", 3, recent, atPoints(each(canReplacePod), "delete force rollout"), replacePod},
+		{"replace-pod", 3, 0, atPoints(each(canReplacePod), "delete force rollout"), replacePod},
 		{"expand", 1, routine, each(canExpand), expand},
-		{"isolate", 1, recent, each(canIsolate), isolate},
+		{"isolate", 1, 0, each(canIsolate), isolate},
 		{"delete-claim", 5, routine, each(canDeleteClaim), deleteClaim},
 		{"delete-namespace", 2, 0, each(canDeleteClaim), deleteNamespace},
-		{"undelete", 2, recent, each(hasDirectory), undelete},
+		{"undelete", 2, 0, each(hasDirectory), undelete},
 
-		{"rename-chart", 2, recent, when(canChangeRelease), renameChart},
-		{"swap-chart", 3, recent, when(canChangeChart), swapChart},
-		{"delete-release-object", 2, recent, releaseObjects, deleteReleaseObject},
-		{"interrupt-hook", 2, recent, interruptions, interruptHook},
+		{"rename-chart", 2, 0, when(canChangeRelease), renameChart},
+		{"swap-chart", 3, 0, when(canChangeChart), swapChart},
+		{"delete-release-object", 2, 0, releaseObjects, deleteReleaseObject},
+		{"interrupt-hook", 2, 0, interruptions, interruptHook},
 
 		{"restart", 1, routine, when(func(m *model) bool { return !m.storeDamaged }), restart},
 		{"down-up", 1, routine | repair, always, func(*model, string) []string { return []string{down, start} }},
 		{"configure", 1, routine, when((*model).calm), configure},
-		{"bad-config", 2, recent | change, badConfigs, badConfig},
+		{"bad-config", 2, change, badConfigs, badConfig},
 		{"bad-upgrade", 2, routine | change, badUpgrades, badUpgrade},
 		{"reinstall", 2, 0, when((*model).calm), reinstall},
 
 		{"backup", 4, routine, when((*model).calm), takeBackup},
 		{"restore", 5, 0, anyBackup, restore},
 		{"restore-empty", 2, 0, when((*model).calm), restoreEmpty},
-		{"nightly", 3, recent | data, when(canRunNightly), nightly},
-		{"nightly-state", 1, recent | data, when(canRunNightly), nightlyWithoutVolumes},
-		{"restore-volumes", 1, recent | data, when((*model).roomy), restoreVolumes},
-		{"restore-claim", 2, recent | data, each(canReplaceData), restoreClaim},
-		{"restore-shared", 2, recent | data, each(sharesDirectory), restoreShared},
-		{"export-import", 2, recent | data, each(canReplaceData), exportImport},
-		{"new-machine", 2, recent | data, machines, newMachine},
+		{"nightly", 3, data, when(canRunNightly), nightly},
+		{"nightly-state", 1, data, when(canRunNightly), nightlyWithoutVolumes},
+		{"restore-volumes", 1, data, when((*model).roomy), restoreVolumes},
+		{"restore-claim", 2, data, each(canReplaceData), restoreClaim},
+		{"restore-shared", 2, data, each(sharesDirectory), restoreShared},
+		{"export-import", 2, data, each(canReplaceData), exportImport},
+		{"new-machine", 2, data, machines, newMachine},
 
-		{"scheduled-backup", 2, recent | data, when((*model).roomy), scheduleBackups},
-		{"repository-away", 1, recent | data, repositoryOutages, repositoryAway},
-		{"restore-scheduled-claim", 1, recent | data, each(canReplaceData), restoreScheduledClaim},
-		{"lose-machine", 2, recent | data, machines, loseMachine},
+		{"scheduled-backup", 2, data, when((*model).roomy), scheduleBackups},
+		{"repository-away", 1, data, repositoryOutages, repositoryAway},
+		{"restore-scheduled-claim", 1, data, each(canReplaceData), restoreScheduledClaim},
+		{"lose-machine", 2, data, machines, loseMachine},
 
-		{"git-push", 1, recent, when((*model).roomy), gitPush},
-		{"git-away", 2, recent, atPoints(each(canMoveToGit), "running reboot"), gitAway},
-		{"git-kill", 2, recent, atPoints(when((*model).roomy), "fetch agent power"), gitKill},
+		{"git-push", 1, 0, when((*model).roomy), gitPush},
+		{"git-away", 2, 0, atPoints(each(canMoveToGit), "running reboot"), gitAway},
+		{"git-kill", 2, 0, atPoints(when((*model).roomy), "fetch agent power"), gitKill},
 
-		{"kill-backup", 1, recent | data, atPoints(when(canRunNightly), backupPoints), killBackup},
-		{"kill-export", 1, recent | data, atPoints(each(canReplaceData), exportPoints), killExport},
-		{"kill-import", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killImport},
-		{"kill-restore-claim", 2, recent | data, atPoints(each(canReplaceData), writerPoints), killRestoreClaim},
-		{"kill-restore", 1, recent | data, atPoints(when((*model).roomy), writerPoints), killRestore},
+		{"kill-backup", 1, data, atPoints(when(canRunNightly), backupPoints), killBackup},
+		{"kill-export", 1, data, atPoints(each(canReplaceData), exportPoints), killExport},
+		{"kill-import", 2, data, atPoints(each(canReplaceData), writerPoints), killImport},
+		{"kill-restore-claim", 2, data, atPoints(each(canReplaceData), writerPoints), killRestoreClaim},
+		{"kill-restore", 1, data, atPoints(when((*model).roomy), writerPoints), killRestore},
 
 		{"kill", 2, routine, processes, kill},
-		{"crash", 2, recent, crashes, crash},
+		{"crash", 2, 0, crashes, crash},
 		{"stop", 1, routine, processes, stop},
 		{"reboot", 4, routine, always, func(*model, string) []string { return []string{cutPower} }},
 		{"fill-disk", 3, 0, canFillDisk, fillDisk},
@@ -85,7 +85,7 @@ func steps() []step {
 		{"damage-runtime", 1, 0, when((*model).writable), damageRuntime},
 		{"late-disk", 2, data, dataDisks((*model).calm), lateDisk},
 		{"mount-disk", 5, repair, when(func(m *model) bool { return m.awayDisk != "" && !m.diskIsDead }), mountDisk},
-		{"lose-disk", 2, recent | data, dataDisks((*model).roomy), loseDisk},
+		{"lose-disk", 2, data, dataDisks((*model).roomy), loseDisk},
 		{"replace-disk", 8, repair, when(func(m *model) bool { return m.diskIsDead && canRunNightly(m) }), replaceDisk},
 		{"flush-firewall", 1, routine, always, func(*model, string) []string { return []string{"nft flush ruleset"} }},
 		{"registry", 1, routine, when(func(m *model) bool { return !m.usedLatest }), toggleRegistry},
@@ -125,8 +125,7 @@ func each(ok func(*model, app) bool) func(*model) []string {
 }
 
 func install(m *model, name string) []string {
-	m.installed = version(name)
-	m.binary = m.installed
+	m.binary = version(name)
 	m.edits++
 	return slices.Concat([]string{useBinary(m.binary), m.writeConfig()}, populate(), []string{enable})
 }
@@ -140,14 +139,10 @@ func addWebhook(m *model, _ string) []string {
 func upgrade(m *model, _ string) []string {
 	m.binary = current
 	m.last.keepsContainers = true
-	return []string{useBinary(current), m.writeConfig(), "systemctl restart holdfast"}
+	return []string{useBinary(current), "systemctl restart holdfast"}
 }
 
 func canAdd(m *model, a app) bool {
-	needsRecentFeatures := a.kind == "HelmChart" || a.class == classAdopted
-	if needsRecentFeatures && !m.hasRecentFeatures() {
-		return false
-	}
 	return m.writable() && !m.deployed(a) && !mayStartUnguarded(m, a)
 }
 
@@ -166,13 +161,11 @@ func add(m *model, name string) []string {
 	m.startsPod(name)
 	m.usedWholeDisk = m.usedWholeDisk || appNamed(name).class == classDisk
 	m.edits++
-	// An earlier release gets both kinds of manifest, so that both meet the upgrade.
-	careful := m.released() && m.edits%2 == 0
-	return m.write(name, spec{layout: oneFile, careful: careful, revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
+	return m.write(name, spec{layout: oneFile, revision: m.edits, sizeMi: claimMi + m.addedMi[name]})
 }
 
 func canEdit(m *model, a app) bool {
-	return m.writable() && m.deployed(a) && m.broken != a.name && !m.awaitsUpgrade(a)
+	return m.writable() && m.deployed(a) && m.broken != a.name
 }
 
 // canRollOut reports whether the node would apply a change that starts a pod. It holds one under pressure.
@@ -188,7 +181,6 @@ func edit(m *model, name string) []string {
 	m.edits++
 	s := m.manifests[name]
 	s.revision = m.edits
-	s.careful = s.careful && m.released()
 	return m.write(name, s)
 }
 

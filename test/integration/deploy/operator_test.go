@@ -30,7 +30,7 @@ import (
 const (
 	checkout = "../../.."
 	// lastRelease is the release that TestOperator upgrades from. Its programs are in bin/tools.
-	lastRelease, lastReleaseCommit = "v0.10.0", "3a897b2a"
+	lastRelease, lastReleaseCommit = "v0.11.0", "c0eb4045"
 	// nextRelease is the tag under which it pushes the checkout's programs.
 	nextRelease = "v9.0.0"
 )
