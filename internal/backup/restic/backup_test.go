@@ -17,7 +17,7 @@ import (
 )
 
 // TestFailureOfLastUploads gives restic one connection. It then always has a pack left to queue when the first
-// upload fails, and would wait for ever.
+// upload fails, and must exit nevertheless.
 func TestFailureOfLastUploads(t *testing.T) {
 	testenv.Need(t, "root")
 	var storage restserver.Server

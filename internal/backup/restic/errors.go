@@ -47,11 +47,12 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Cause }
 
-// exitIncomplete is the exit code of a backup whose snapshot lacks some files.
+// exitIncomplete is the exit code of a backup whose snapshot lacks some files. After forget, the same code means that
+// the storage has not removed a snapshot.
 const exitIncomplete = 3
 
 var (
-	causeOfExitCode = map[int]error{exitIncomplete: ErrFile, 10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
+	causeOfExitCode = map[int]error{10: ErrNoRepository, 11: ErrLocked, 12: ErrPassword}
 
 	trafficCapText = regexp.MustCompile(`(?i)(download|bandwidth|egress|traffic|transaction|daily)( \(class \w\))?[ _]?(cap|quota|limit)[ _]?exceeded`)
 	rateLimitText  = regexp.MustCompile(`(?i)rate ?limit ?exceeded`)
@@ -119,15 +120,13 @@ type messages struct {
 	secrets []string
 	// abort kills restic.
 	abort func()
-	// interrupt makes restic remove its lock and exit. The call then fails with cause.
-	interrupt func(cause error)
 
 	// retries counts the requests that restic has repeated.
 	retries int
 	// recent has the last messages, at most maxRecent.
 	recent []string
 	fatal  *Error // why the call was aborted
-	// ignored is a failure to list or delete snapshots, after which restic exits with 0.
+	// ignored is a failure to list snapshots, after which restic exits with 0.
 	ignored *Error
 }
 
@@ -135,9 +134,6 @@ const (
 	maxRecent        = 4
 	maxMessageLength = 600
 )
-
-// failedUploadText matches the message about an upload that restic has given up, and without which it cannot succeed.
-var failedUploadText = regexp.MustCompile(`^Save\(<(data|index)/\w+>\) failed: `)
 
 // add handles one line of standard error, which is JSON or plain text.
 func (m *messages) add(line []byte) {
@@ -180,12 +176,6 @@ func (m *messages) add(line []byte) {
 		if errors.Is(cause, ErrFull) || m.retries == m.maxRetries {
 			m.abortWith(&Error{Cause: cause, Message: reason})
 		}
-	case event.Type == "" && failedUploadText.MatchString(text):
-		// restic 0.18 does not always exit now. If an upload fails while it queues its last packs, it waits for the
-		// uploaders, which have stopped: Archiver.Snapshot flushes with a context that their failure does not cancel.
-		m.interrupt(&Error{Cause: causeOf(text), Message: text})
-	case strings.HasPrefix(text, "unable to remove snapshot"):
-		m.ignored = &Error{Message: strings.Join(m.recent[max(len(m.recent)-2, 0):], "; ")}
 	case strings.HasPrefix(text, "could not load snapshots"):
 		m.ignored = &Error{Cause: causeOf(text), Message: text}
 	case m.strict && event.Type == "error" && strings.Contains(diagnosis, "no space left"):
@@ -230,14 +220,17 @@ func (m *messages) clean(text string) string {
 	return text
 }
 
-// failure returns the error of a restic that has exited with a failure.
-func (m *messages) failure(exit *exec.ExitError) *Error {
+// failure returns the error of a restic subcommand that has exited with a failure.
+func (m *messages) failure(subcommand string, exit *exec.ExitError) *Error {
 	message := strings.Join(m.recent, "; ")
 	if !exit.Exited() || message == "" {
 		return &Error{Message: exit.Error()}
 	}
 	cause, isKnown := causeOfExitCode[exit.ExitCode()]
-	if !isKnown {
+	switch {
+	case subcommand == "backup" && exit.ExitCode() == exitIncomplete:
+		cause = ErrFile
+	case !isKnown:
 		cause = causeOf(message)
 	}
 	return &Error{Cause: cause, Message: message, exitCode: exit.ExitCode(), last: m.recent[len(m.recent)-1]}

@@ -183,8 +183,8 @@ func (c *Client) command(ctx context.Context, args []string) *exec.Cmd {
 
 // run runs restic to its end. A failure of restic is an *Error.
 func (c *Client) run(ctx context.Context, call call) error {
-	ctx, interrupt := context.WithCancelCause(ctx)
-	defer interrupt(nil)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	cmd := c.command(ctx, call.args)
 	if call.stdin != nil {
 		cmd.Stdin = call.stdin
@@ -193,7 +193,6 @@ func (c *Client) run(ctx context.Context, call call) error {
 	cmd.Dir = call.dir
 	log := &messages{maxRetries: call.maxRetries, strict: call.strict, tolerate: call.tolerate, observe: call.observe, secrets: c.secrets}
 	log.abort = func() { _ = cmd.Process.Kill() } // it fails only if restic has exited
-	log.interrupt = interrupt
 	cmd.Stderr = &lineWriter{handle: log.add}
 
 	err := runIfStarts(ctx, c.startTimeout, func(started func() bool) error {
@@ -229,7 +228,7 @@ func (c *Client) run(ctx context.Context, call call) error {
 		return &Error{Message: err.Error()}
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return log.failure(exit)
+		return log.failure(call.args[0], exit)
 	}
 	if log.ignored != nil {
 		return log.ignored
