@@ -172,7 +172,7 @@ func (i Index) Missing() []claimdata.Omission {
 		if coverage.IsExcludedDirectory(o) {
 			return i.Enclosing(o.Claim) != ""
 		}
-		return (o.IsMount() && i.Has(o.Path)) || coverage.IsNeedless(o, i.RootDir)
+		return (o.IsMount && i.Has(o.Path)) || coverage.IsNeedless(o, i.RootDir)
 	})
 }
 

@@ -155,7 +155,7 @@ func hasSameData(old, current *claimdata.Volume) bool {
 // The former backup may then have the files that the mount hides, or that were moved to it.
 func hasNewMount(former, next archive.Index, claim string) bool {
 	return slices.ContainsFunc(next.Omitted, func(o claimdata.Omission) bool {
-		return o.Claim == claim && o.IsMount() && !slices.Contains(former.Omitted, o)
+		return o.Claim == claim && o.IsMount && !slices.Contains(former.Omitted, o)
 	})
 }
 

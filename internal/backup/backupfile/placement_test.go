@@ -44,7 +44,7 @@ func TestCompare(t *testing.T) {
 			s.claims.Only = []string{"shop/media"}
 		}, renameFormer},
 		"a disk is now mounted inside it": {func(s *successor) {
-			s.Omitted = []claimdata.Omission{{Claim: db.Claim, Path: "/srv/db/wal", Reason: "it is another mount"}}
+			s.Omitted = []claimdata.Omission{{Claim: db.Claim, Path: "/srv/db/wal", Reason: "it is another mount", IsMount: true}}
 		}, renameFormer},
 		"a backup is now inside it": {func(s *successor) {
 			s.Omitted = []claimdata.Omission{{Claim: db.Claim, Path: "/srv/db/node.tar.zst", Reason: "it is a backup"}}

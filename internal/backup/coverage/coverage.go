@@ -217,7 +217,7 @@ func (n Node) kindOf(path string) GapKind {
 func (c Coverage) DiskGaps(omitted []claimdata.Omission) (gaps []Gap) {
 	for _, o := range omitted {
 		isDecided := func(t Target) bool { return filepath.Clean(t.Path) == o.Path || t.excludes(o.Path) }
-		if !o.IsMount() || hasGap(c.Gaps, o.Path) || hasGap(gaps, o.Path) || slices.ContainsFunc(c.Targets, isDecided) {
+		if !o.IsMount || hasGap(c.Gaps, o.Path) || hasGap(gaps, o.Path) || slices.ContainsFunc(c.Targets, isDecided) {
 			continue
 		}
 		if _, isDisk := c.host.MountPoint(o.Path); isDisk {

@@ -130,7 +130,7 @@ func TestSurvey(t *testing.T) {
 		for _, target := range slices.DeleteFunc(slices.Clone(c.Targets), Target.IsExcluded) {
 			got = append(got, fmt.Sprint(target.Path, target.Uncovered))
 			if target.Path == "/srv" {
-				mounts = []claimdata.Omission{{Path: "/srv/disk", Reason: "it is another mount"}, {Path: "/srv/tmp", Reason: "it is another mount"}}
+				mounts = []claimdata.Omission{{Path: "/srv/disk", Reason: "it is another mount", IsMount: true}, {Path: "/srv/tmp", Reason: "it is another mount", IsMount: true}}
 			}
 		}
 		for _, gap := range slices.Concat(c.Gaps, c.DiskGaps(mounts)) {
@@ -159,7 +159,7 @@ func TestUncoveredInEarlierRelease(t *testing.T) {
 	omitted := []claimdata.Omission{
 		{Claim: "a/db", Path: "media", Reason: "the annotation holdfast.dev/backup-exclude excludes it"},
 		{Claim: "a/other", Path: "cache", Reason: "the annotation holdfast.dev/backup-exclude excludes it"},
-		{Claim: "a/db", Path: "/srv/disk", Reason: "it is another mount"},
+		{Claim: "a/db", Path: "/srv/disk", Reason: "it is another mount", IsMount: true},
 		{Claim: "/srv/films", Reason: "its annotation backup.holdfast.dev/films excludes it"},
 		{Claim: "/srv2", Reason: "its annotation backup.holdfast.dev/other excludes it"},
 	}

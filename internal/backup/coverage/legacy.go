@@ -16,7 +16,7 @@ func uncoveredByOmissions(v *claimdata.Volume, omitted []claimdata.Omission) (pa
 		isExcluded := strings.HasSuffix(o.Reason, excludedSuffix)
 		var path string
 		switch {
-		case o.Claim == v.Claim && o.IsMount():
+		case o.Claim == v.Claim && o.IsMount:
 			path = o.Path
 		case o.Claim == v.Claim && isExcluded:
 			path = filepath.Join(v.Path, o.Path)

@@ -312,7 +312,7 @@ func originOf(v *claimdata.Volume, omitted []claimdata.Omission, storeRestored s
 	digest := sha256.New()
 	fmt.Fprintln(digest, v.Created.UTC(), v.Filesystem, storeRestored)
 	for _, o := range omitted {
-		if o.IsMount() {
+		if o.IsMount {
 			fmt.Fprintln(digest, o.Path)
 		}
 	}

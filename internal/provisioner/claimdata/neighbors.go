@@ -26,6 +26,12 @@ type enclave struct {
 	// claim is set if the enclave is the directory of another claim. A backup does not omit such a
 	// directory.
 	claim string
+	// isMount is set if the enclave is another mount.
+	isMount bool
+}
+
+func mountAt(path string) enclave {
+	return enclave{path: path, description: "another mount", isMount: true}
 }
 
 // enclaves returns the directories of nodes, and the backups, that are inside dir or are dir.
@@ -52,11 +58,8 @@ func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
 	return found
 }
 
-// The descriptions of the enclaves that have rules of their own.
-const (
-	anotherMount = "another mount"
-	notInBackup  = "omitted from backups"
-)
+// notInBackup describes the enclave of an excluded path.
+const notInBackup = "omitted from backups"
 
 // excludedIn returns those of the relative paths that exist in dir. A backup follows no symlink, so it has not
 // omitted what a symlink leads to.
@@ -83,7 +86,7 @@ func mountsIn(dir string) (found []enclave, _ error) {
 	}
 	for _, m := range mounts {
 		relative, inside := below(m.Mountpoint, dir)
-		mount := enclave{path: relative, description: anotherMount}
+		mount := mountAt(relative)
 		if inside && relative != "." && !slices.Contains(found, mount) {
 			found = append(found, mount)
 		}

@@ -102,14 +102,14 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	}
 
 	for _, mount := range survey.Mounts {
-		enclaves = append(enclaves, enclave{path: mount, description: anotherMount})
+		enclaves = append(enclaves, mountAt(mount))
 	}
 
 	var omitted []Omission
 	for _, e := range outermost(enclaves) {
 		path := filepath.Join(at.path, e.path)
 		if _, err := os.Lstat(path); err == nil && !isTempFile(e) {
-			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.description})
+			omitted = append(omitted, Omission{Claim: v.Claim, Path: path, Reason: "it is " + e.description, IsMount: e.isMount})
 			if !slices.Contains(v.Uncovered, e.path) {
 				v.Uncovered = append(v.Uncovered, e.path)
 			}

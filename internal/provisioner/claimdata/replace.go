@@ -503,7 +503,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		switch {
 		case !collides, e.claim != "":
 			continue
-		case e.description == anotherMount:
+		case e.isMount:
 			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)
 		case e.description == notInBackup:
 			p.session.progress.Step(fmt.Sprintf("Warning: %s: the backup has files for %s, which is now excluded: "+

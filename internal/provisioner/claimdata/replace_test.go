@@ -240,7 +240,7 @@ func TestMountInsideVolume(t *testing.T) {
 	files{"film": "the only copy"}.write(t, n.path("media/library/movies"))
 
 	_, omitted, err := n.read(v, SessionConfig{})
-	if want := (Omission{Claim: v.Claim, Path: n.path("media/library/movies"), Reason: "it is another mount"}); err != nil || !slices.Equal(omitted, []Omission{want}) {
+	if want := (Omission{Claim: v.Claim, Path: n.path("media/library/movies"), Reason: "it is another mount", IsMount: true}); err != nil || !slices.Equal(omitted, []Omission{want}) {
 		t.Errorf("the backup omits %v, %v; want %v", omitted, err, want)
 	}
 	older := archive{claims: map[string]files{v.Claim: {"library/movies/film": "from before the disk"}}}

@@ -116,12 +116,11 @@ type Omission struct {
 	Claim  string `json:"claim,omitempty"`
 	Path   string `json:"path,omitempty"`
 	Reason string `json:"reason"`
-	// Missing indicates that the backup was meant to contain the data, which could not be read.
+	// Missing indicates that the omission makes the backup incomplete, because the operator has not chosen it.
 	Missing bool `json:"missing,omitempty"`
+	// IsMount indicates that Path is another mount inside the volume.
+	IsMount bool `json:"mount,omitempty"`
 }
-
-// IsMount reports whether the omission is of another mount inside a volume.
-func (o Omission) IsMount() bool { return o.Reason == "it is "+anotherMount }
 
 func (o Omission) String() string {
 	switch {
