@@ -1,13 +1,11 @@
 package standalone
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,7 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/freezer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
@@ -130,46 +127,9 @@ func (s *storage) problems(pods []*corev1.Pod) []health.Problem {
 			return uses && !workloads.HasEnded(pod)
 		})
 	}
-	mountsOf := func(name string) (mounts []diskprobe.VolumeMount) {
-		for _, pod := range pods {
-			mounts = append(mounts, runningMounts(pod, name)...)
-		}
-		slices.SortStableFunc(mounts, func(a, b diskprobe.VolumeMount) int { return strings.Compare(a.ContainerID, b.ContainerID) })
-		return mounts
+	mounts := claimdata.PodMounts{}
+	for _, pod := range pods {
+		mounts.Add(pod)
 	}
-	return slices.Concat(s.provisioner.Problems(), s.gate.Problems(isUsed), s.gate.OutdatedMounts(mountsOf))
-}
-
-// runningMounts returns where the running containers of a pod mount a claim, named NAMESPACE/NAME, or a host directory.
-func runningMounts(pod *corev1.Pod, name string) (mounts []diskprobe.VolumeMount) {
-	for _, v := range pod.Spec.Volumes {
-		isHostDir := v.HostPath != nil && filepath.Clean(v.HostPath.Path) == name
-		isClaim := v.PersistentVolumeClaim != nil && pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName == name
-		if !isHostDir && !isClaim {
-			continue
-		}
-		ids := map[string]string{}
-		for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-			if status.State.Running != nil {
-				_, ids[status.Name], _ = strings.Cut(status.ContainerID, "://")
-			}
-		}
-		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			for _, m := range c.VolumeMounts {
-				if m.Name == v.Name && ids[c.Name] != "" {
-					mounts = append(mounts, volumeMount(ids[c.Name], m))
-				}
-			}
-		}
-	}
-	return mounts
-}
-
-// volumeMount describes a mount of the container with that ID. A subPathExpr is known up to its first variable.
-func volumeMount(id string, m corev1.VolumeMount) diskprobe.VolumeMount {
-	v := diskprobe.VolumeMount{ContainerID: id, Point: filepath.Join("/", m.MountPath), SubPath: cmp.Or(m.SubPath, m.SubPathExpr)}
-	if known, _, ok := strings.Cut(m.SubPathExpr, "$("); ok {
-		v.SubPath, v.IsPrefix = filepath.Dir(known), true
-	}
-	return v
+	return slices.Concat(s.provisioner.Problems(), s.gate.Problems(isUsed), s.gate.OutdatedMounts(mounts))
 }

@@ -324,7 +324,7 @@ func TestDiskIsReplaced(t *testing.T) {
 		n.eventually("the reports of replaced disks", func() error {
 			var got []string
 			for _, p := range n.problems() {
-				if strings.Contains(p.Message, "replaced or reconnected") {
+				if strings.Contains(p.Message, "still use the former directory") {
 					got = append(got, appsNamedIn(p.Message)...)
 				}
 			}

@@ -16,5 +16,5 @@ func ReadStore(path, podSecurity string) (storefile.Contents, error) {
 
 // ObjectsOf returns what a store says about volumes.
 func ObjectsOf(store storefile.Contents) claimdata.Objects {
-	return claimdata.Objects{Claims: store.Claims, Volumes: store.Volumes, Writable: store.Host.Writable, WritableSince: store.WritableSince}
+	return claimdata.Objects{Claims: store.Claims, Volumes: store.Volumes, Writable: store.Host.Writable, WritableSince: store.WritableSince, Mounts: store.Mounts}
 }

@@ -36,7 +36,11 @@ func (s *summary) addTemplate(value []byte) {
 		}
 		s.WritableSince.Add(meta.GetCreationTimestamp().Time, writable...)
 	}
-	if pod, ok := object.(*corev1.Pod); ok && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) {
+	pod, isPod := object.(*corev1.Pod)
+	if isPod {
+		s.Mounts.Add(pod)
+	}
+	if isPod && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) {
 		// The pod needs no backup, but the links that it has created remain.
 		s.Host.Writable = append(s.Host.Writable, hostvolume.Writable(pod.Spec)...)
 		return

@@ -57,6 +57,8 @@ type Contents struct {
 	Host coverage.HostUsage
 	// WritableSince has the age of the paths in Host.Writable.
 	WritableSince claimdata.FirstTimes
+	// Mounts has the volumes of the running containers.
+	Mounts claimdata.PodMounts
 	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.
 	// A backup reads the volumes of one pod at the same instant.
 	VolumesOfPods [][]string
@@ -68,7 +70,7 @@ func Read(path, podSecurity string) (Contents, error) {
 	if err != nil {
 		return Contents{}, fmt.Errorf("open the copy of the store: %w", err)
 	}
-	var s summary
+	s := summary{Contents: Contents{Mounts: claimdata.PodMounts{}}}
 	err = db.View(func(tx *bolt.Tx) error {
 		return forEachObject(tx, func(_ []byte, kv *mvccpb.KeyValue) error { return s.add(kv) })
 	})

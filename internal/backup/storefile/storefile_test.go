@@ -90,7 +90,7 @@ func TestRead(t *testing.T) {
 		write{"deployments/default/deleted", ""},
 	)
 	want := Contents{UID: "store-1", Objects: 2, EncryptionKeys: []string{"current"}}
-	if diff := cmp.Diff(got, want, cmpopts.IgnoreFields(Contents{}, "Digest")); diff != "" {
+	if diff := cmp.Diff(got, want, cmpopts.IgnoreFields(Contents{}, "Digest"), cmpopts.EquateEmpty()); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -23,6 +22,7 @@ type Container struct {
 	Point string
 
 	cgroups string // the content of /proc/PID/cgroup
+	mounts  *mountTable
 }
 
 // InCgroup reports whether the container is below a cgroup of that name, under either cgroup driver.
@@ -55,9 +55,14 @@ func (inv *Inventory) Writers(path string, except []string) ([]Container, error)
 		return nil, err
 	}
 	written := region{location{dir.Identity.Superblock, root}, except}
-	return findContainers(func(container *mountTable, c Container) *mount {
-		return writableMount(written, container, own, c.Pod != "")
-	}), nil
+	var writers []Container
+	for _, c := range Containers() {
+		if m := writableMount(written, c.mounts, own, c.Pod != ""); m != nil {
+			c.Point = m.point
+			writers = append(writers, c)
+		}
+	}
+	return writers, nil
 }
 
 // A region is a directory without some relative paths inside it.
@@ -75,53 +80,8 @@ func (r region) contains(path string) bool {
 	return contains(r.path, path)
 }
 
-// UsersOfHidden returns the containers that have mounted an earlier directory at path, which a later mount
-// of the host now hides. path has no symlinks. It reads only mount tables, so a filesystem that hangs does not block it.
-func UsersOfHidden(path string) ([]Container, error) {
-	own, err := readMounts("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	hidden := own.hiddenAt(path)
-	if len(hidden) == 0 {
-		return nil, nil
-	}
-	return findContainers(func(container *mountTable, _ Container) *mount { return container.visibleMountIn(hidden) }), nil
-}
-
-// hiddenAt returns the directories that a path would name if the innermost mounts above it were removed.
-func (t *mountTable) hiddenAt(path string) (hidden []location) {
-	var top *mount
-	var visible location
-	for _, m := range t.all {
-		if !contains(m.point, path) {
-			continue
-		}
-		dir := location{m.superblock, filepath.Join(m.root, strings.TrimPrefix(path, m.point))}
-		hidden = append(hidden, dir)
-		if top == nil || len(m.point) >= len(top.point) {
-			top, visible = m, dir
-		}
-	}
-	// A directory that is bound onto itself hides nothing.
-	return slices.DeleteFunc(hidden, func(dir location) bool { return dir == visible })
-}
-
-// visibleMountIn returns a mount of one of dirs or of a part of it, or nil. It omits a mount that propagation has
-// covered too, and another pod's volume, which a container sees if it has mounted a directory above the kubelet's.
-func (t *mountTable) visibleMountIn(dirs []location) *mount {
-	for _, dir := range dirs {
-		for _, m := range t.bySuperblock[dir.superblock] {
-			if contains(dir.path, m.root) && t.byPoint[m.point] == m && !m.forPod() {
-				return m
-			}
-		}
-	}
-	return nil
-}
-
-// findContainers checks one process of each mount namespace, and returns those for which match returns a mount.
-func findContainers(match func(*mountTable, Container) *mount) (found []Container) {
+// Containers returns the containers on this host with their present mounts, from one process of each mount namespace.
+func Containers() (found []Container) {
 	ownRoot, err := os.Stat("/")
 	if err != nil {
 		return nil
@@ -147,11 +107,7 @@ func findContainers(match func(*mountTable, Container) *mount) (found []Containe
 		}
 
 		cgroups, _ := os.ReadFile(process + "/cgroup")
-		c := Container{PID: filepath.Base(process), Pod: podOfCgroup(string(cgroups)), cgroups: string(cgroups)}
-		if m := match(table, c); m != nil {
-			c.Point = m.point
-			found = append(found, c)
-		}
+		found = append(found, Container{PID: filepath.Base(process), Pod: podOfCgroup(string(cgroups)), cgroups: string(cgroups), mounts: table})
 	}
 	return found
 }

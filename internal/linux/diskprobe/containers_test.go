@@ -39,41 +39,6 @@ func TestWritableMount(t *testing.T) {
 	}
 }
 
-func TestMountOfHiddenDirectory(t *testing.T) {
-	const (
-		system = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
-		disk   = "2 1 8:17 / /srv rw - ext4 /dev/sdb1 rw\n"
-		early  = "11 10 8:1 /srv/db /data rw - ext4 /dev/sda1 rw\n" // /srv/db, without the disk
-	)
-	for name, test := range map[string]struct {
-		host, container string
-		want            bool
-	}{
-		"mounted before the disk":  {system + disk, early, true},
-		"a part of it, read-only":  {system + disk, "11 10 8:1 /srv/db/wal /data ro - ext4 /dev/sda1 rw\n", true},
-		"mounted after the disk":   {system + disk, "11 10 8:17 /db /data rw - ext4 /dev/sdb1 rw\n", false},
-		"no disk":                  {system, early, false},
-		"a parent":                 {system + disk, "11 10 8:1 / /host rw - ext4 /dev/sda1 rw\n", false},
-		"another pod's subPath":    {system + disk, "11 10 8:1 /srv/db/a /host/pods/a/volume-subpaths/v/c/0 rw - ext4 /dev/sda1 rw\n", false},
-		"bound onto itself":        {system + "2 1 8:1 /srv /srv rw - ext4 /dev/sda1 rw\n", early, false},
-		"a subvolume on the same":  {system + "2 1 8:1 /volumes/srv /srv rw - btrfs /dev/sda1 rw\n", early, true},
-		"the disk has propagated":  {system + "2 1 8:17 / /srv/db rw - ext4 /dev/sdb1 rw\n", early + "12 11 8:17 / /data rw - ext4 /dev/sdb1 rw\n", false},
-		"a second disk on the one": {system + disk + "3 2 8:33 / /srv rw - ext4 /dev/sdc1 rw\n", "11 10 8:17 /db /data rw - ext4 /dev/sdb1 rw\n", true},
-	} {
-		own, err := parseMounts(test.host)
-		if err != nil {
-			t.Fatal(err)
-		}
-		container, err := parseMounts("10 0 0:50 / / rw - overlay overlay rw\n" + test.container)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := container.visibleMountIn(own.hiddenAt("/srv/db")); (got != nil) != test.want {
-			t.Errorf("%s: got %+v, want a mount: %t", name, got, test.want)
-		}
-	}
-}
-
 func TestPodOfCgroup(t *testing.T) {
 	const uid, static = "0f2c8a4e-1b3d-4c5e-8f7a-9b0c1d2e3f4a", "0f2c8a4e1b3d4c5e8f7a9b0c1d2e3f4a"
 	for cgroups, want := range map[string]string{

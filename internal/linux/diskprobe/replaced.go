@@ -2,10 +2,18 @@ package diskprobe
 
 import (
 	"fmt"
+	"os"
+	"path"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
+
+// A container keeps the directory that it was started with, even if the host renames that directory, mounts a disk
+// over it or replaces its disk. This file finds such containers by comparing mount tables, in which the kernel
+// gives the present name of each mounted directory. Inode numbers would not do: a share may change them at any time,
+// and blocks stat(2) while its server is away.
 
 // A VolumeMount is where a container has been given a directory of the host, or a part of it.
 type VolumeMount struct {
@@ -16,42 +24,56 @@ type VolumeMount struct {
 	SubPath string
 	// IsPrefix is set if only the first directories of the part are known, which are then in SubPath.
 	IsPrefix bool
+	// Nested are the mount points of the container's other volumes below Point.
+	Nested []string
 }
 
 // A Backing is the mounts that a directory and its subdirectories are on now. It comes from the mount table alone,
 // so a filesystem that hangs blocks none of its methods.
 type Backing struct {
+	dir string
 	// mounts begins with the mount of the directory itself.
 	mounts []*mount
 }
 
 // BackingOf returns the Backing of a path without symlinks.
-func BackingOf(path string) (Backing, error) {
+func BackingOf(dir string) (Backing, error) {
 	own, err := readMounts("/proc/self/mountinfo")
 	if err != nil {
 		return Backing{}, err
 	}
-	return own.backingOf(path), nil
+	return own.backingOf(dir), nil
 }
 
-func (t *mountTable) backingOf(path string) Backing {
-	var top *mount
-	var below []*mount
-	for _, m := range t.all {
-		switch {
-		case t.byPoint[m.point] != m:
-		case contains(m.point, path):
-			if top == nil || len(m.point) > len(top.point) {
-				top = m
-			}
-		case contains(path, m.point) && !m.forPod():
-			below = append(below, m)
-		}
-	}
+func (t *mountTable) backingOf(dir string) Backing {
+	top := t.visibleAt(dir)
 	if top == nil {
 		return Backing{}
 	}
-	return Backing{mounts: append([]*mount{top}, below...)}
+	b := Backing{dir: dir, mounts: []*mount{top}}
+	for _, m := range t.all {
+		if m != top && contains(dir, m.point) && !m.forPod() && t.visibleAt(m.point) == m {
+			b.mounts = append(b.mounts, m)
+		}
+	}
+	return b
+}
+
+// visibleAt returns the mount that an access to a path without symlinks reaches, or nil.
+func (t *mountTable) visibleAt(name string) (top *mount) {
+	for candidates := t.all; ; candidates = top.children {
+		// Of the mounts on one parent, the outermost hides the others.
+		var next *mount
+		for _, m := range candidates {
+			if m.parent == top && contains(m.point, name) && (next == nil || len(m.point) <= len(next.point)) {
+				next = m
+			}
+		}
+		if next == nil {
+			return top
+		}
+		top = next
+	}
 }
 
 // String returns a text that changes whenever one of the mounts is added, removed or replaced.
@@ -64,54 +86,144 @@ func (b Backing) String() string {
 }
 
 // MountPointOf returns the mount point of the filesystem that has the directory itself or one of its subdirectories.
-func (b Backing) MountPointOf(path string) string {
+func (b Backing) MountPointOf(name string) string {
 	var point string
 	for _, m := range b.mounts {
-		if contains(m.point, path) && len(m.point) > len(point) {
+		if contains(m.point, name) && len(m.point) > len(point) {
 			point = m.point
 		}
 	}
 	return point
 }
 
-// UsersOfReplaced returns the containers that have another filesystem at one of their mounts of the directory. A
-// container has its own copy of a mount, so it keeps a disk that the host has unmounted.
-func (b Backing) UsersOfReplaced(given []VolumeMount) []Container {
-	if len(given) == 0 {
-		return nil
+// Access is how a container uses another directory than the host has at a volume's path.
+type Access int
+
+// The results of a comparison.
+const (
+	// UsesSame means that the container uses the host's directory, or that no difference is known.
+	UsesSame Access = iota
+	// ReadsOther means that it can only read, and has another filesystem. Renaming a directory is a common way
+	// to publish new files, so that is not reported for a reader.
+	ReadsOther
+	// WritesOther means that it can write to another directory.
+	WritesOther
+)
+
+// Compare compares the directory with what a container has at its mount of that directory.
+func (b Backing) Compare(c Container, v VolumeMount) Access {
+	used := c.mounts.byPoint[v.Point]
+	if used == nil {
+		return UsesSame
 	}
-	return findContainers(func(container *mountTable, c Container) *mount {
-		for _, v := range given {
-			if m := b.replacedAt(container, v.Point); m != nil && c.hasID(v.ContainerID) {
-				return m
-			}
+	// A share marks a directory as deleted whenever the server gives it another inode number.
+	isDeleted := strings.HasSuffix(used.root, deletedSuffix)
+	switch {
+	case isDeleted && used.isShare() && b.hasFilesystemOf(used):
+		return UsesSame
+	case b.shows(used, v.Point, v.SubPath == "") && (!isDeleted || v.SubPath != ""): // An editor deletes a file to save it.
+		return UsesSame
+	case !used.readOnly:
+		return WritesOther
+	case b.hasFilesystemOf(used):
+		return UsesSame
+	default:
+		return ReadsOther
+	}
+}
+
+// CompareInside is Compare for a container that has mounted a directory above b. relative leads from that mount to b.
+// An empty directory there, such as the bare mount point of a disk that was mounted later, is not in use.
+func (b Backing) CompareInside(c Container, v VolumeMount, relative string) Access {
+	point := path.Join(v.Point, relative)
+	given, used := c.mounts.byPoint[v.Point], c.mounts.visibleAt(point)
+	isOtherVolume := slices.ContainsFunc(v.Nested, func(nested string) bool { return contains(nested, point) })
+	if given == nil || given.readOnly || used == nil || isOtherVolume || used.fsType == "autofs" || b.shows(used, point, true) {
+		return UsesSame
+	}
+	if !used.isShare() && !c.hasFiles(point) {
+		return UsesSame
+	}
+	return WritesOther
+}
+
+// shows reports whether the directory at a path of a container, which is on the mount used, is the directory of b.
+// Unless whole is set, it may also be a subdirectory.
+func (b Backing) shows(used *mount, name string, whole bool) bool {
+	dir := used.directoryAt(name)
+	return len(b.mounts) == 0 || slices.ContainsFunc(b.mounts, func(m *mount) bool {
+		if m.fsType == "autofs" { // An automount that has expired may stand for any filesystem.
+			return m == b.mounts[0] || !whole
 		}
-		return nil
+		top := m.point
+		if m == b.mounts[0] {
+			top = b.dir
+		}
+		// On a filesystem that ignores case, the kernel has the spelling of the first access.
+		prefix := m.directoryAt(top)
+		isInside := len(prefix) <= len(dir) && strings.EqualFold(dir[:len(prefix)], prefix) && contains(dir[:len(prefix)], dir)
+		if !isInside || !isSameFilesystem(m, used) {
+			return false
+		}
+		onHost := path.Join(top, dir[len(prefix):])
+		return b.MountPointOf(onHost) == m.point && (!whole || onHost == b.dir)
 	})
 }
 
-// replacedAt returns the mount at a point of a container if its filesystem is none of b, and otherwise nil.
-func (b Backing) replacedAt(container *mountTable, point string) *mount {
-	used := container.byPoint[point]
-	if used == nil || len(b.mounts) == 0 {
-		return nil
+func (b Backing) hasFilesystemOf(used *mount) bool {
+	return slices.ContainsFunc(b.mounts, func(m *mount) bool { return isSameFilesystem(m, used) })
+}
+
+// deletedSuffix ends the root of a mount whose file or directory has been deleted.
+const deletedSuffix = "//deleted"
+
+// directoryAt returns the path in the filesystem of m that a path below its mount point leads to.
+func (m *mount) directoryAt(name string) string {
+	_, export := m.server()
+	return path.Join("/", export, strings.TrimSuffix(m.root, deletedSuffix), strings.TrimPrefix(name, m.point))
+}
+
+// server splits the source of a mount. NFS reports the root of every mount as "/", and has the directory in the source.
+func (m *mount) server() (name, export string) {
+	if !strings.HasPrefix(m.fsType, "nfs") {
+		return m.source, ""
 	}
-	for _, m := range b.mounts {
-		// An automount that has expired may stand for any filesystem.
-		if m.fsType == "autofs" || isSameFilesystem(m, used) {
-			return nil
-		}
-	}
-	return used
+	name, export, _ = strings.Cut(m.source, ":/")
+	return name, export
+}
+
+// isShare reports whether a server or a process provides the files of m.
+func (m *mount) isShare() bool {
+	kind, _, _ := strings.Cut(m.fsType, ".") // A FUSE filesystem is fuse.NAME.
+	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "fuse"}, kind)
 }
 
 // isSameFilesystem reports whether two mounts show the same files. A share gets a new superblock when it is mounted again.
 func isSameFilesystem(a, b *mount) bool {
-	hasNoDevice := unix.Major(a.superblock) == 0 && unix.Major(b.superblock) == 0
-	return a.superblock == b.superblock || (hasNoDevice && a.fsType == b.fsType && a.source == b.source)
+	serverA, _ := a.server()
+	serverB, _ := b.server()
+	return a.superblock == b.superblock || (a.isShare() && a.fsType == b.fsType && serverA == serverB)
 }
 
-// hasID reports whether c is the runtime's container with that ID, and not a container that runs inside it.
-func (c Container) hasID(id string) bool {
+// HasID reports whether c is the runtime's container with that ID, and not a container that runs inside it.
+func (c Container) HasID(id string) bool {
 	return id != "" && (strings.Contains(c.cgroups, id+"\n") || strings.Contains(c.cgroups, id+".scope\n"))
+}
+
+// hasFiles reports whether a directory of the container exists and has entries. It follows none of the container's symlinks.
+func (c Container) hasFiles(dir string) bool {
+	root, err := os.OpenFile("/proc/"+c.PID+"/root", unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return false // The container has exited.
+	}
+	defer root.Close()
+	how := unix.OpenHow{Flags: unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_SYMLINKS}
+	fd, err := unix.Openat2(int(root.Fd()), dir, &how)
+	if err != nil {
+		return false
+	}
+	opened := os.NewFile(uintptr(fd), dir)
+	defer opened.Close()
+	names, _ := opened.Readdirnames(1) // The error of an empty directory is io.EOF.
+	return len(names) > 0
 }

@@ -2,44 +2,91 @@ package diskprobe
 
 import "testing"
 
-func TestMountOfReplacedDisk(t *testing.T) {
+func compared(t *testing.T, host, container string) (Backing, Container) {
+	t.Helper()
+	own, err := parseMounts("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n" + host)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mounts, err := parseMounts("10 0 0:50 / / rw - overlay overlay rw\n" + container)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return own.backingOf("/srv/db"), Container{mounts: mounts}
+}
+
+func TestCompareWithContainer(t *testing.T) {
 	const (
 		oldDisk   = "2 1 8:17 / /srv rw - ext4 /dev/sdb1 rw\n"
 		newDisk   = "3 1 8:33 / /srv rw - ext4 /dev/sdc1 rw\n"
 		automount = "4 1 0:40 / /srv rw - autofs systemd-1 rw\n"
+		sshfs     = "2 1 0:61 / /srv rw - fuse.sshfs nas:/srv rw\n"
 		onOld     = "11 10 8:17 /db /data rw - ext4 /dev/sdb1 rw\n"
-		onShare   = "11 10 0:60 /db /data rw - nfs4 nas:/srv rw\n"
+		onNFS     = "11 10 0:60 / /data rw - nfs4 nas:/srv/db rw\n"
 	)
 	for name, test := range map[string]struct {
-		host, container string
-		want            bool
+		host, container, subPath string
+		want                     Access
 	}{
-		"the same disk":               {oldDisk, onOld, false},
-		"another disk":                {newDisk, onOld, true},
-		"the old one is elsewhere":    {newDisk + "5 1 8:17 / /old rw - ext4 /dev/sdb1 rw\n", onOld, true},
-		"a subPath keeps the old one": {newDisk + "5 1 8:17 /db/a /pods/a/volume-subpaths/v/c/0 rw - ext4 /dev/sdb1 rw\n", onOld, true},
-		"another mount point":         {newDisk, "11 10 8:17 /db /other rw - ext4 /dev/sdb1 rw\n", false},
-		"the disk has propagated":     {newDisk, onOld + "12 11 8:33 /db /data rw - ext4 /dev/sdc1 rw\n", false},
-		"a subPath on a nested disk":  {newDisk + "5 3 8:17 / /srv/db/wal rw - ext4 /dev/sdb1 rw\n", onOld, false},
-		"a bind mount":                {"2 1 8:17 /a /srv rw - ext4 /dev/sdb1 rw\n", "11 10 8:17 /a/db /data rw - ext4 /dev/sdb1 rw\n", false},
-		"a file that was replaced":    {oldDisk, "11 10 8:17 /db//deleted /data rw - ext4 /dev/sdb1 rw\n", false},
-		"a subvolume":                 {"2 1 0:33 /@ /srv rw - btrfs /dev/sdb1 rw\n", "11 10 0:33 /@/db /data rw - btrfs /dev/sdb1 rw\n", false},
-		"another btrfs":               {"2 1 0:34 /@ /srv rw - btrfs /dev/sdc1 rw\n", "11 10 0:33 /@/db /data rw - btrfs /dev/sdb1 rw\n", true},
-		"an expired automount":        {automount, onOld, false},
-		"an automount of another":     {automount + newDisk, onOld, true},
-		"a share, mounted again":      {"2 1 0:61 / /srv rw - nfs4 nas:/srv rw\n", onShare, false},
-		"another share":               {"2 1 0:61 / /srv rw - nfs4 new:/srv rw\n", onShare, true},
+		"the same disk":                {oldDisk, onOld, "", UsesSame},
+		"another disk":                 {newDisk, onOld, "", WritesOther},
+		"a reader of another disk":     {newDisk, "11 10 8:17 /db /data ro - ext4 /dev/sdb1 rw\n", "", ReadsOther},
+		"a renamed directory":          {oldDisk, "11 10 8:17 /db.old /data rw - ext4 /dev/sdb1 rw\n", "", WritesOther},
+		"a reader of that":             {oldDisk, "11 10 8:17 /db.old /data ro - ext4 /dev/sdb1 rw\n", "", UsesSame},
+		"moved into its successor":     {oldDisk, "11 10 8:17 /db/old /data rw - ext4 /dev/sdb1 rw\n", "", WritesOther},
+		"a deleted directory":          {oldDisk, "11 10 8:17 /db//deleted /data rw - ext4 /dev/sdb1 rw\n", "", WritesOther},
+		"a disk hides the directory":   {oldDisk, "11 10 8:1 /srv/db /data rw - ext4 /dev/sda1 rw\n", "", WritesOther},
+		"a disk hides its disk":        {"5 1 8:17 /db /srv/db rw - ext4 /dev/sdb1 rw\n" + newDisk, onOld, "", WritesOther},
+		"bound onto itself":            {"2 1 8:1 /srv /srv rw - ext4 /dev/sda1 rw\n", "11 10 8:1 /srv/db /data rw - ext4 /dev/sda1 rw\n", "", UsesSame},
+		"the old one is elsewhere":     {newDisk + "5 1 8:17 / /old rw - ext4 /dev/sdb1 rw\n", onOld, "", WritesOther},
+		"another mount point":          {newDisk, "11 10 8:17 /db /other rw - ext4 /dev/sdb1 rw\n", "", UsesSame},
+		"the disk has propagated":      {newDisk, onOld + "12 11 8:33 /db /data rw - ext4 /dev/sdc1 rw\n", "", UsesSame},
+		"a bind mount":                 {"2 1 8:17 /a /srv rw - ext4 /dev/sdb1 rw\n", "11 10 8:17 /a/db /data rw - ext4 /dev/sdb1 rw\n", "", UsesSame},
+		"another spelling":             {"2 1 8:17 / /srv rw - exfat /dev/sdb1 rw\n", "11 10 8:17 /DB /data rw - exfat /dev/sdb1 rw\n", "", UsesSame},
+		"a subvolume":                  {"2 1 0:33 /@ /srv rw - btrfs /dev/sdb1 rw\n", "11 10 0:33 /@/db /data rw - btrfs /dev/sdb1 rw\n", "", UsesSame},
+		"another btrfs":                {"2 1 0:34 /@ /srv rw - btrfs /dev/sdc1 rw\n", "11 10 0:33 /@/db /data rw - btrfs /dev/sdb1 rw\n", "", WritesOther},
+		"an expired automount":         {automount, onOld, "", UsesSame},
+		"an automount of another":      {automount + "3 4 8:33 / /srv rw - ext4 /dev/sdc1 rw\n", onOld, "", WritesOther},
+		"a subPath":                    {oldDisk, "11 10 8:17 /db/a /data rw - ext4 /dev/sdb1 rw\n", "a", UsesSame},
+		"a subPath of the old one":     {oldDisk, "11 10 8:17 /db.old/a /data rw - ext4 /dev/sdb1 rw\n", "a", WritesOther},
+		"a subPath on a nested disk":   {newDisk + "5 3 8:17 / /srv/db/wal rw - ext4 /dev/sdb1 rw\n", onOld, "wal/db", UsesSame},
+		"a disk hides the subPath":     {oldDisk + "5 2 8:33 / /srv/db/a rw - ext4 /dev/sdc1 rw\n", "11 10 8:17 /db/a /data rw - ext4 /dev/sdb1 rw\n", "a", WritesOther},
+		"an editor has saved the file": {oldDisk, "11 10 8:17 /db/a~//deleted /data rw - ext4 /dev/sdb1 rw\n", "a", UsesSame},
+		"NFS":                          {"2 1 0:60 / /srv rw - nfs4 nas:/srv rw\n", onNFS, "", UsesSame},
+		"NFS, mounted again":           {"2 1 0:61 / /srv rw - nfs4 nas:/srv rw\n", onNFS, "", UsesSame},
+		"renamed on NFS":               {"2 1 0:60 / /srv rw - nfs4 nas:/srv rw\n", "11 10 0:60 / /data rw - nfs4 nas:/srv/db.old rw\n", "", WritesOther},
+		"another server":               {"2 1 0:61 / /srv rw - nfs4 new:/srv rw\n", onNFS, "", WritesOther},
+		"FUSE, mounted again":          {sshfs, "11 10 0:60 /db /data rw - fuse.sshfs nas:/srv rw\n", "", UsesSame},
+		"FUSE with new inode numbers":  {sshfs, "11 10 0:61 /db//deleted /data rw - fuse.sshfs nas:/srv rw\n", "", UsesSame},
 	} {
-		own, err := parseMounts("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n" + test.host)
-		if err != nil {
-			t.Fatal(err)
+		backing, c := compared(t, test.host, test.container)
+		if got := backing.Compare(c, VolumeMount{Point: "/data", SubPath: test.subPath}); got != test.want {
+			t.Errorf("%s: got %d, want %d", name, got, test.want)
 		}
-		container, err := parseMounts("10 0 0:50 / / rw - overlay overlay rw\n" + test.container)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := own.backingOf("/srv/db").replacedAt(container, "/data"); (got != nil) != test.want {
-			t.Errorf("%s: got %+v, want a mount: %t", name, got, test.want)
+	}
+}
+
+// The container has /srv at /data. Its local directories count as empty, because it has no process.
+func TestCompareInsideAMount(t *testing.T) {
+	const (
+		host  = "2 1 0:61 / /srv/db rw - nfs4 nas:/db rw\n"
+		outer = "11 10 8:1 /srv /data rw - ext4 /dev/sda1 rw\n"
+		other = "12 11 0:60 / /data/db rw - nfs4 old:/db rw\n"
+	)
+	for name, test := range map[string]struct {
+		container string
+		nested    []string
+		want      Access
+	}{
+		"the same share":       {outer + "12 11 0:61 / /data/db rw - nfs4 nas:/db rw\n", nil, UsesSame},
+		"another share":        {outer + other, nil, WritesOther},
+		"another volume":       {outer + other, []string{"/data/db"}, UsesSame},
+		"the bare mount point": {outer, nil, UsesSame},
+		"a reader":             {"11 10 8:1 /srv /data ro - ext4 /dev/sda1 rw\n" + other, nil, UsesSame},
+	} {
+		backing, c := compared(t, host, test.container)
+		if got := backing.CompareInside(c, VolumeMount{Point: "/data", Nested: test.nested}, "db"); got != test.want {
+			t.Errorf("%s: got %d, want %d", name, got, test.want)
 		}
 	}
 }
@@ -51,7 +98,7 @@ func TestContainerHasID(t *testing.T) {
 		"0::/kubepods/pod1/def\n":                       false,
 		"0::/kubepods/pod1/abc/docker/def\n":            false,
 	} {
-		if got := (Container{cgroups: cgroups}).hasID("abc"); got != want {
+		if got := (Container{cgroups: cgroups}).HasID("abc"); got != want {
 			t.Errorf("%q: got %t, want %t", cgroups, got, want)
 		}
 	}

@@ -6,28 +6,29 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// A binding is the directory of a volume that a pod has been given. A running container retains that directory,
-// even if a disk is then mounted over it, or its disk is replaced.
+// A binding is the directory of a volume that a pod has been given. A running container keeps that directory,
+// even if it is then renamed, a disk is mounted over it, or its disk is replaced.
 type binding struct {
 	// path is the volume's path as it is configured, and resolved is that without symlinks.
 	path, resolved string
-	isDevice       bool
-	showsSubmounts bool
-	// checked describes the volume's mounts and containers when those were last seen to agree, or is "".
+	// checked describes the volume's directory and containers when those were last seen to agree, or is "".
 	checked string
 }
 
 // noteBinding records that a pod uses the claim or host directory with that name. After a restart of the agent,
 // the pod may already be running.
-func (g *Gate) noteBinding(name, path string, showsSubmounts bool) {
-	b := binding{path: path, resolved: realPath(path), isDevice: isDevice(path), showsSubmounts: showsSubmounts}
+func (g *Gate) noteBinding(name, path string) {
+	b := binding{path: path, resolved: realPath(path)}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.bindings[name] = b
@@ -43,35 +44,70 @@ func (g *Gate) noteChecked(name string, b binding, state string) {
 	}
 }
 
-// OutdatedMounts reports the volumes whose disk has been mounted or replaced since their containers started. mountsOf
-// returns where running containers have a claim or a host directory. It touches a volume only while a disk of it is
-// unmounted. It reads the containers' mounts only after a start of a container, after a mount, and while the problem lasts.
-func (g *Gate) OutdatedMounts(mountsOf func(name string) []diskprobe.VolumeMount) []health.Problem {
+// OutdatedMounts reports the volumes whose containers use another directory than the host has at the volume's path.
+// It touches a share only while a disk of the volume is unmounted. It reads the containers' mounts only after a start
+// of a container or a change of the directory, and while the problem lasts.
+func (g *Gate) OutdatedMounts(mounts PodMounts) []health.Problem {
 	g.mu.Lock()
 	bindings := maps.Clone(g.bindings)
 	g.mu.Unlock()
 
+	containers := sync.OnceValue(diskprobe.Containers)
+	table := sync.OnceValues(diskprobe.Mounts)
 	var problems []health.Problem
 	for _, name := range slices.Sorted(maps.Keys(bindings)) {
-		b, given := bindings[name], mountsOf(name)
-		if len(given) == 0 || b.isDevice {
+		b, given := bindings[name], mounts[name]
+		if len(given) == 0 {
 			continue
 		}
-		backing, err := diskprobe.BackingOf(b.resolved)
-		state := fmt.Sprint(backing, given)
-		if err != nil || state == b.checked {
+		hostMounts, _ := table() // BackingOf reports the error.
+		dir, inode, isDir := b.present(hostMounts)
+		backing, err := diskprobe.BackingOf(dir)
+		state := fmt.Sprint(dir, inode, backing, given)
+		if err != nil || !isDir || state == b.checked {
 			continue
 		}
 		present := g.withPresentDisk(b, backing, given)
-		switch message, hint, err := g.describeOutdated(b, backing, present); {
-		case err != nil: // The next call tries again.
-		case message != "":
-			problems = append(problems, about(name, health.Problem{Code: health.VolumeDiskMissing, Severity: health.Error, Message: message, Hint: hint}))
+		switch pods := g.ownPods(usersOf(containers(), present, backing.Compare, diskprobe.ReadsOther)); {
+		case pods != "":
+			problem := health.Problem{Code: health.VolumeDiskMissing, Severity: health.Error, Message: otherDirectory(b.path, pods), Hint: otherDirectoryHint}
+			problems = append(problems, about(name, problem))
 		case len(present) == len(given): // A takeover makes a disk present without a change of the state.
 			g.noteChecked(name, b, state)
 		}
 	}
 	return problems
+}
+
+// present returns the directory that the path of b leads to now, and its inode number unless it is missing or on a share.
+func (b binding) present(mounts []*mountinfo.Info) (dir string, inode uint64, isDir bool) {
+	dir = resolveAmong(mounts, b.path)
+	if mayHang(topMount(mounts, dir)) {
+		if mayHang(topMount(mounts, b.resolved)) {
+			dir = b.resolved // The share may have further symlinks.
+		}
+		return dir, 0, true
+	}
+	var stat unix.Stat_t
+	err := unix.Lstat(dir, &stat)
+	return dir, stat.Ino, err != nil || stat.Mode&unix.S_IFMT == unix.S_IFDIR
+}
+
+func otherDirectory(path, pods string) string {
+	return fmt.Sprintf("%s was moved or replaced, or a disk was mounted there, and these pods still use the former directory, "+
+		"which backups do not read: %s", path, pods)
+}
+
+const otherDirectoryHint = "stop the application of each pod with holdfast stop APP; if the present directory is missing their latest files, " +
+	"copy those from the former directory, which may be on the old disk or below the new one; then run holdfast start APP for each"
+
+// usersOf returns the containers for which the comparison of one of the given mounts has at least the result least.
+func usersOf(containers []diskprobe.Container, given []diskprobe.VolumeMount,
+	compare func(diskprobe.Container, diskprobe.VolumeMount) diskprobe.Access, least diskprobe.Access,
+) []diskprobe.Container {
+	return slices.DeleteFunc(slices.Clone(containers), func(c diskprobe.Container) bool {
+		return !slices.ContainsFunc(given, func(v diskprobe.VolumeMount) bool { return c.HasID(v.ContainerID) && compare(c, v) >= least })
+	})
 }
 
 // withPresentDisk omits the mounts whose recorded disk the host has unmounted. While no disk has taken the old one's
@@ -96,37 +132,6 @@ func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []dis
 			return m.isBare(dir, backing.MountPointOf(dir))
 		})
 	})
-}
-
-// describeOutdated returns no message if all containers use the directory that the host has at the path of b.
-func (g *Gate) describeOutdated(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) (message string, _ shellword.Remedy, _ error) {
-	dirs := []string{b.resolved}
-	for _, v := range given {
-		if b.showsSubmounts { // Otherwise a new pod would not get a disk at its subPath either.
-			dirs = append(dirs, filepath.Join(b.resolved, v.SubPath))
-		}
-	}
-	slices.Sort(dirs)
-	for _, dir := range slices.Compact(dirs) {
-		users, err := diskprobe.UsersOfHidden(dir)
-		if err != nil {
-			return "", "", err
-		}
-		if pods := g.ownPods(users); pods != "" {
-			message = fmt.Sprintf("a disk was mounted at %s, but pods that had started earlier still use the directory that the disk hides, "+
-				"which backups do not read: %s", backing.MountPointOf(dir), pods)
-			return message, "restart the application of each pod with holdfast restart APP, and it then uses the data on the disk; " +
-				"what it has written so far stays in the hidden directory, which is visible again whenever the disk is not mounted", nil
-		}
-	}
-
-	if pods := g.ownPods(backing.UsersOfReplaced(given)); pods != "" {
-		message = fmt.Sprintf("a disk of %s was replaced or reconnected, but pods that had started earlier still use the old disk, "+
-			"which backups do not read: %s", b.path, pods)
-		return message, "stop the application of each pod with holdfast stop APP; if the new disk lacks their latest files, copy those from the old disk " +
-			"or from a backup that includes that disk; then run holdfast start APP for each", nil
-	}
-	return "", "", nil
 }
 
 // ownPods lists the node's pods among some containers for a message. It returns "" if there are none.

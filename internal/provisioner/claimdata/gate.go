@@ -18,6 +18,7 @@
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written
 //	mounts.go     the data is really there: its disk is mounted
+//	podmounts.go  for a read, its containers write to that directory, and not to a former one
 //	neighbors.go  what else is inside the volume, and who else uses its directory
 //	exported.go   whether a cluster may be using it
 //

@@ -133,7 +133,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 		if showsSubmounts {
 			_ = g.acceptSubmounts(path)
 		}
-		g.noteBinding(v.Claim, path, showsSubmounts)
+		g.noteBinding(v.Claim, path)
 		return nil
 	}
 
@@ -141,7 +141,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	found.point, _ = mountPointOf(found.resolved) // The check has just read the mount table.
 	g.setMissing(v.Claim, &found)
 	if !wait || missing.IsPartial() { // Containers may start.
-		g.noteBinding(v.Claim, path, showsSubmounts)
+		g.noteBinding(v.Claim, path)
 	}
 	if wait {
 		return missing

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -159,13 +158,7 @@ func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
 	startContainer(t, dir, "ro")
 	disktest.Tmpfs(t, n.path("disk"))
 
-	if users, err := diskprobe.UsersOfHidden(dir); err != nil || len(users) != 1 {
-		t.Errorf("the hidden directory has the users %v, %v; want one", users, err)
-	}
-	ownMount := func(string) []diskprobe.VolumeMount {
-		return []diskprobe.VolumeMount{{ContainerID: "abc", Point: "/data"}}
-	}
-	if got := gate.OutdatedMounts(ownMount); len(got) > 0 {
+	if got := gate.OutdatedMounts(PodMounts{dir: {{ContainerID: "abc", Point: "/data"}}}); len(got) > 0 {
 		t.Errorf("got the problems %v", got)
 	}
 }

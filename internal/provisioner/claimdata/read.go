@@ -61,6 +61,9 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].description)
 	}
+	if err := s.checkWriters(v, at.path); err != nil {
+		return nil, err
+	}
 	if err := s.recoverTree(v, filesystem{dir: at.path}); err != nil {
 		return nil, err
 	}

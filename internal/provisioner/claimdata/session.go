@@ -5,11 +5,13 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -73,6 +75,10 @@ type Session struct {
 	lastRead          map[string]time.Time // see LinkHistory
 	writableSince     FirstTimes           // see LinkHistory
 
+	podMounts PodMounts // see SetObjects
+	// containers returns the containers of the host, as of its first call after SetObjects.
+	containers func() []diskprobe.Container
+
 	volumes  []*Volume       // the volumes of all claims; see SetObjects
 	activity *atomic.Uint64  // counts the files and chunks that were copied
 	attached []poolVolume    // the image files that this session has mounted
@@ -112,11 +118,14 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 func (s *Session) SetObjects(objects ...Objects) {
 	s.volumes = nil
 	s.writableByObjects = nil
+	s.podMounts = PodMounts{}
+	s.containers = sync.OnceValue(diskprobe.Containers)
 	for _, o := range objects {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
 		s.writableByObjects = append(s.writableByObjects, o.writablePaths()...)
 		s.writableSince.addObjects(o)
+		maps.Copy(s.podMounts, o.Mounts)
 	}
 }
 

@@ -145,6 +145,7 @@ type Objects struct {
 	Writable []string
 	// WritableSince has the age of those paths, as far as it is known.
 	WritableSince FirstTimes
+	Mounts        PodMounts
 }
 
 // List returns the volumes of the bound claims, sorted by claim, and the data that they do not cover.

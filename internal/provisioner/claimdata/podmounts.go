@@ -1,0 +1,133 @@
+package claimdata
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
+)
+
+// PodMounts says where running containers have mounted each claim, named NAMESPACE/NAME, and each path of the host.
+type PodMounts map[string][]diskprobe.VolumeMount
+
+// Add adds the mounts of a pod. They stay sorted by container.
+func (p PodMounts) Add(pod *corev1.Pod) {
+	names := map[string]string{}
+	for _, v := range pod.Spec.Volumes {
+		switch {
+		case v.HostPath != nil:
+			names[v.Name] = filepath.Clean(v.HostPath.Path)
+		case v.PersistentVolumeClaim != nil:
+			names[v.Name] = pod.Namespace + "/" + v.PersistentVolumeClaim.ClaimName
+		}
+	}
+	ids := map[string]string{}
+	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		if status.State.Running != nil {
+			_, ids[status.Name], _ = strings.Cut(status.ContainerID, "://")
+		}
+	}
+
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if name := names[m.Name]; name != "" && ids[c.Name] != "" {
+				p[name] = append(p[name], volumeMount(ids[c.Name], m, c.VolumeMounts))
+				slices.SortStableFunc(p[name], func(a, b diskprobe.VolumeMount) int { return strings.Compare(a.ContainerID, b.ContainerID) })
+			}
+		}
+	}
+}
+
+// volumeMount describes one of all mounts of the container with that ID. A subPathExpr is known up to its first variable.
+func volumeMount(id string, m corev1.VolumeMount, all []corev1.VolumeMount) diskprobe.VolumeMount {
+	v := diskprobe.VolumeMount{ContainerID: id, Point: filepath.Join("/", m.MountPath), SubPath: cmp.Or(m.SubPath, m.SubPathExpr)}
+	if known, _, ok := strings.Cut(m.SubPathExpr, "$("); ok {
+		v.SubPath, v.IsPrefix = filepath.Dir(known), true
+	}
+	for _, other := range all {
+		if point := filepath.Join("/", other.MountPath); strings.HasPrefix(point, v.Point+"/") {
+			v.Nested = append(v.Nested, point)
+		}
+	}
+	return v
+}
+
+// checkWriters returns an error if a container writes the data of a volume to another directory than dir, which
+// a backup would read.
+func (s *Session) checkWriters(v *Volume, dir string) error {
+	mounts, err := diskprobe.Mounts()
+	if err != nil {
+		return fmt.Errorf("read the mount table: %w", err)
+	}
+	backing, err := diskprobe.BackingOf(dir)
+	if err != nil {
+		return err
+	}
+	isExcluded := func(path string) bool {
+		return slices.ContainsFunc(v.excludedPaths, func(relative string) bool { return within(path, filepath.Join(dir, relative)) })
+	}
+
+	// A container keeps a disk that the host has unmounted inside the volume. No other check would notice that disk.
+	parts := map[string]diskprobe.Backing{dir: backing}
+	for _, m := range s.submountRecords(s.confine(v.Path)) {
+		if backing.MountPointOf(m.Point) != m.Point && !isExcluded(m.Point) {
+			if parts[m.Point], err = diskprobe.BackingOf(m.Point); err != nil {
+				return err
+			}
+		}
+	}
+
+	var writers []diskprobe.Container
+	for name, given := range s.podMounts {
+		source := dir
+		if name != v.Claim {
+			source = s.sourceOf(mounts, name)
+		}
+		inner, isInside := below(source, dir)
+		isRead := isInside && !isExcluded(source) && backing.MountPointOf(source) == backing.MountPointOf(dir)
+		if !isRead && !within(dir, source) {
+			continue
+		}
+
+		compare := func(c diskprobe.Container, m diskprobe.VolumeMount) (access diskprobe.Access) {
+			for part, backing := range parts {
+				if relative, ok := below(part, filepath.Join(source, m.SubPath)); ok && !m.IsPrefix && (part != dir || !isRead) {
+					access = max(access, backing.CompareInside(c, m, relative))
+				}
+			}
+			if !isRead || isExcluded(filepath.Join(source, m.SubPath)) {
+				return access
+			}
+			if inner != "." {
+				m.SubPath = filepath.Join(inner, m.SubPath)
+			}
+			return max(access, backing.Compare(c, m))
+		}
+		writers = append(writers, usersOf(s.containers(), given, compare, diskprobe.WritesOther)...)
+	}
+
+	if pods := s.ownPods(writers); pods != "" {
+		return fmt.Errorf("%s: %s", otherDirectory(v.Path, pods), otherDirectoryHint)
+	}
+	return nil
+}
+
+// sourceOf returns the directory of a key of [PodMounts], or "" if that cannot contain the data of another volume.
+func (s *Session) sourceOf(mounts []*mountinfo.Info, name string) string {
+	if filepath.IsAbs(name) && pathclass.OnNode(name, s.cfg.Owner.Root).IsData() {
+		return resolveAmong(mounts, s.confine(name))
+	}
+	for _, v := range s.volumes {
+		if v.Claim == name && v.Kind == Path {
+			return resolveAmong(mounts, s.confine(v.Path))
+		}
+	}
+	return ""
+}
