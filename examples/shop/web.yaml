@@ -7,7 +7,6 @@ spec:
   template:
     metadata:
       labels: {app: web}
-      annotations: {backup.holdfast.dev/uploads: consistent} # back up the bind mount too
     spec:
       enableServiceLinks: false # otherwise the Service "db" sets DB_PORT=tcp://...
       containers:

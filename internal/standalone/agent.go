@@ -121,6 +121,7 @@ func (a *agent) serve(ctx context.Context) error {
 		Down: func(ctx context.Context, step func(string)) error {
 			downCalls.Add(1) // This must precede stop, because serve calls downCalls.Wait as soon as the node has returned.
 			defer downCalls.Done()
+			a.recordHostPaths(ctx, step)
 			recordData := a.prepareDownRecord(ctx, step)
 			a.downRequested.Store(true)
 			step("stopping the agent")

@@ -6,21 +6,29 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
@@ -50,9 +58,71 @@ func (n *node) backupProblems(ctx context.Context, in rules.Input) []health.Prob
 	case n.backups != nil:
 		return n.scheduledBackupProblems(ctx, in)
 	case ptr.Deref(n.cfg.Backups.WarnIfNone, true):
-		return offsite.Unprotected(in.Claims, in.Volumes, func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
+		return offsite.Unprotected(n.storedData(ctx, in), func() offsite.Copies { return offsite.LoadCopies(n.in) }, time.Now())
 	default:
 		return nil
+	}
+}
+
+// storedData returns the claims and host directories of the node's pods.
+func (n *node) storedData(ctx context.Context, in rules.Input) offsite.Data {
+	// Without the namespaces or the PersistentVolumes, the warning is less exact until the next report.
+	usage, _ := n.hostUsage(ctx, in)
+	volumes := sync.OnceValue(func() []*corev1.PersistentVolume {
+		resource := corev1.SchemeGroupVersion.WithResource("persistentvolumes")
+		volumes, _ := cachedlist.List[*corev1.PersistentVolume](ctx, n.api.Cached, resource, n.api.admin.CoreV1().PersistentVolumes().List)
+		return volumes
+	})
+	hasOwnData := func(dir string) bool {
+		isOfClaim := func(pv *corev1.PersistentVolume) bool {
+			path := localpv.Path(pv)
+			return path != "" && pv.Spec.ClaimRef != nil && strings.HasPrefix(dir+"/", filepath.Clean(path)+"/")
+		}
+		access := nodeaccess.Access{Node: n.in, Settings: n.cfg, Gate: n.storage.gate}
+		return !access.IsOwnDirectory(dir) && !slices.ContainsFunc(volumes(), isOfClaim) && claimdata.Host{}.HasFiles(dir)
+	}
+
+	// A directory is as old as its oldest user, which may be a stopped application.
+	isOld := map[string]bool{}
+	note := func(created metav1.Time, spec corev1.PodSpec) {
+		for _, dir := range hostvolume.Writable(spec) {
+			isOld[dir] = isOld[dir] || in.Now.Sub(created.Time) >= offsite.Day
+		}
+	}
+	for _, pod := range in.Pods {
+		note(pod.CreationTimestamp, pod.Spec)
+	}
+	for _, w := range in.Workloads() {
+		if w.Template != nil {
+			note(w.Meta.CreationTimestamp, w.Template.Spec)
+		}
+	}
+	for _, app := range in.Applications {
+		for _, v := range app.HostVolumes {
+			isOld[v.Path] = isOld[v.Path] || (len(app.History) > 0 && in.Now.Sub(app.History[0].Time) >= offsite.Day)
+		}
+	}
+	dirs := slices.DeleteFunc(usage.DataPaths(n.in.Root), func(dir string) bool { return !isOld[dir] })
+	return offsite.Data{Claims: in.Claims, Usage: in.Volumes, Directories: dirs, HasOwnData: hasOwnData}
+}
+
+// recordHostPaths saves the hostPath volumes of the owner's manifests, so that a backup of the stopped node has those
+// of static pods and stopped applications too.
+func (a *agent) recordHostPaths(ctx context.Context, step func(string)) {
+	if _, err := a.readyNode(); err != nil {
+		return // The earlier record remains.
+	}
+	const timeout = 10 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	access := nodeaccess.Access{Node: a.env.in, Running: true}
+	// The store is not read, so any namespace may be restricted.
+	usage, err := access.HostUsage(ctx, coverage.HostUsage{IsRestricted: true})
+	if err == nil {
+		err = access.SaveHostPaths(usage)
+	}
+	if err != nil {
+		step("cannot record the host directories for backups of the stopped node: " + err.Error())
 	}
 }
 

@@ -45,18 +45,8 @@ func TestApplicationData(t *testing.T) {
 	setNotes("good")
 	n.mustShell("cd " + data + "; mkdir cache; echo x >cache/page; head -c 3M /dev/urandom >photo; ln photo twin")
 
-	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "Skipped: "+files,
-		"its pod has no annotation backup.holdfast.dev/files")
-	status, _ := n.try("status")
-	n.wantOutput(status, files, "backup.holdfast.dev/files: consistent")
-	n.write("vault.yaml", fmt.Sprintf(vault, "backup.holdfast.dev/files: consistent", files))
-	n.eventually("the pod has the annotation", func() error {
-		return containsAll(n.kubectl("get", "pods", "-l", "app=vault", "-o", "yaml"), "files: consistent", "phase: Running")
-	})
-	n.wantOutput(n.holdfast("backup", "--now"), "default/vault, "+files+": its pods are frozen")
-	if status, _ := n.try("status", "-o", "json"); strings.Contains(status, string(health.HostPathNotBackedUp)) {
-		t.Errorf("the warning has not ended:\n%s", status)
-	}
+	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "default/vault, "+files+": its pods are frozen")
+	n.wantBackupProblems()
 
 	n.subtest("the application is restored", func(*testing.T) {
 		setNotes("bad")
@@ -141,7 +131,8 @@ func TestNodeRestoreErasesNoHostDirectory(t *testing.T) {
 	out := n.holdfast("restore", "--latest", "--overwrite")
 	n.wantOutput(out, "would have to be erased")
 	n.mustShell("grep survivor " + disk + "/dir/note")
-	n.wantOutput(n.mustShell(printedCommand(t, out, "To restore it: ")+"; grep good "+disk+"/dir/note"), "ERASE")
+	n.fails(printedCommand(t, out, "To restore it: "), "give --yes")
+	n.wantOutput(n.mustShell("grep survivor "+disk+"/dir/note; "+printedCommand(t, out, "To restore it: ")+" --yes; grep good "+disk+"/dir/note"), "ERASE")
 }
 
 // TestSlowUploadDelaysOnlyItself has a claim whose upload would take an hour.

@@ -116,7 +116,7 @@ func TestRoundTripsAfterUpgrade(t *testing.T) {
 	})
 }
 
-// TestChartAnnotatesItsHostPaths backs up the hostPath of a chart that has no value for the annotations of its pod.
+// TestChartAnnotatesItsHostPaths excludes and includes the hostPath of a chart that has no value for the annotations of its pod.
 func TestChartAnnotatesItsHostPaths(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
@@ -131,9 +131,8 @@ func TestChartAnnotatesItsHostPaths(t *testing.T) {
 		n.holdfast("wait", "files")
 	}
 
-	install("")
-	n.holdfast("backup", "--now")
-	n.waitForStatus("or its HelmChart the annotation backup.holdfast.dev/srv: consistent")
+	install("backup.holdfast.dev/srv: exclude")
+	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: "+data)
 	install("backup.holdfast.dev/srv: consistent")
 	n.holdfast("backup", "--now")
 
@@ -392,7 +391,7 @@ func (h *homeServer) backUp() {
 	h.t.Helper()
 	out := h.holdfast("backup", "--now")
 	h.wantOutput(out, h.host+"/srv/photos")
-	if strings.Contains(out, "no annotation") {
+	if strings.Contains(out, "/var/") {
 		h.t.Errorf("the backup names paths as omitted:\n%s", out)
 	}
 }

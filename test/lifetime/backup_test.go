@@ -104,6 +104,9 @@ func (c *checker) checkBackup(command string, r receipt, phases map[string]strin
 	for _, a := range apps() {
 		h := c.histories[a.name]
 		h.inLastBackup = phases[a.claim()] == "Bound" && !r.omitsClaim(a)
+		if a.kind == "Pod" { // Its hostPath volume needs no annotation.
+			h.inLastBackup = c.model.running(a) || len(c.spare.recordsBelow(a.dir)) > 0
+		}
 		if !h.inLastBackup {
 			continue
 		}
@@ -181,8 +184,8 @@ func (c *checker) writeAfterSaving() *violation {
 	return c.write(c.serving)
 }
 
-// loseUnsavedData gives up the records that were on a lost disk and are not in the last backup: those of
-// a pod's own hostPath volume, and those that had no bound claim.
+// loseUnsavedData gives up the records that were on a lost disk and are not in the last backup: those that
+// had no bound claim or no pod.
 func (c *checker) loseUnsavedData(wasOnLostDisk func(app) bool) {
 	for _, a := range apps() {
 		if h := c.histories[a.name]; wasOnLostDisk(a) && !h.inLastBackup {

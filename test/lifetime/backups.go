@@ -77,8 +77,9 @@ func restoreVolumes(m *model, _ string) []string {
 	return []string{backUp + nightlyCommand, writeRecords, down, restoreAllCommand, rolledBack + m.runningDirectoryClaims(), start}
 }
 
+// runningDirectoryClaims also has the static pod, whose hostPath volume is in every backup.
 func (m *model) runningDirectoryClaims() string {
-	return namesOf(func(a app) bool { return m.running(a) && hasDirectoryClaim(a) })
+	return namesOf(func(a app) bool { return m.running(a) && (hasDirectoryClaim(a) || a.kind == "Pod") })
 }
 
 func canReplaceData(m *model, a app) bool { return m.roomy() && m.running(a) && a.class != "" }

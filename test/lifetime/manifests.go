@@ -79,7 +79,11 @@ func (a app) objects(s spec) string {
 	case a.kind == "StatefulSet":
 		workload += "  volumeClaimTemplates: [{metadata: {name: data}, " + claim + "}]"
 	case a.class != "":
-		out.WriteString(object("v1", "PersistentVolumeClaim", a.metadata("data"), claim))
+		metadata := a.metadata("data")
+		if nested, ok := strings.CutPrefix(nestedDir, a.dir+"/"); ok && a.dir != "" { // Otherwise every backup is incomplete.
+			metadata = strings.TrimSuffix(metadata, "}") + ", annotations: {holdfast.dev/backup-exclude: " + nested + "}}"
+		}
+		out.WriteString(object("v1", "PersistentVolumeClaim", metadata, claim))
 	}
 	out.WriteString(object("apps/v1", a.kind, a.metadata("app"), workload))
 	out.WriteString(object("v1", "Service", a.metadata("app"),

@@ -133,15 +133,30 @@ func (i Index) Follow(run catalog.Run) {
 // Has reports whether the backup has the data of a claim or a host directory.
 func (i Index) Has(name string) bool { return i.Volume(name) != nil || i.Part(name) != nil }
 
+// HostDirectories returns the host directories that the backup has.
+func (i Index) HostDirectories() (dirs []*claimdata.Volume) {
+	for _, v := range i.Volumes {
+		if filepath.IsAbs(v.Claim) {
+			dirs = append(dirs, v)
+		}
+	}
+	for _, p := range i.Parts {
+		if p.IsHostPath() {
+			dirs = append(dirs, p.Volume)
+		}
+	}
+	return dirs
+}
+
 // Enclosing returns the innermost host directory of the backup that has the files of a path, or "".
 func (i Index) Enclosing(path string) (dir string) {
-	for _, p := range i.Parts {
-		if !p.IsHostPath() || !isWithin(path, p.Name) || len(p.Name) < len(dir) {
+	for _, v := range i.HostDirectories() {
+		if !isWithin(path, v.Claim) || len(v.Claim) < len(dir) {
 			continue
 		}
-		omits := func(relative string) bool { return isWithin(path, filepath.Join(p.Name, relative)) }
-		if !slices.ContainsFunc(coverage.Uncovered(p.Volume, i.Omitted), omits) {
-			dir = p.Name
+		omits := func(relative string) bool { return isWithin(path, filepath.Join(v.Claim, relative)) }
+		if !slices.ContainsFunc(coverage.Uncovered(v, i.Omitted), omits) {
+			dir = v.Claim
 		}
 	}
 	return dir
@@ -176,7 +191,7 @@ func (i Index) Missing() []claimdata.Omission {
 	})
 }
 
-// A Selection chooses among claims, which it names as NAMESPACE/NAME. The zero value selects all.
+// A Selection chooses among claims, which it names as NAMESPACE/NAME, and host directories. The zero value selects all.
 type Selection struct {
 	Only   []string // if not empty, no other claim is selected
 	Except []string

@@ -271,6 +271,9 @@ func (r *Reader) readIndex() error {
 	if slices.Contains(r.Volumes, nil) {
 		return fmt.Errorf("%w: its index has an empty volume", ErrDamaged)
 	}
+	for _, v := range r.Volumes {
+		v.Claim = nameOfStored(v.Claim)
+	}
 	for i, o := range r.Omitted {
 		// A stored index may have only this text, which is therefore a part of the format.
 		r.Omitted[i].IsMount = o.IsMount || o.Reason == "it is another mount"

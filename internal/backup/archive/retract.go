@@ -29,7 +29,7 @@ type retraction struct {
 func newRetraction(group []*claimdata.Volume, cause error) retraction {
 	r := retraction{Reason: cause.Error()}
 	for _, v := range group {
-		r.Claims = append(r.Claims, v.Claim)
+		r.Claims = append(r.Claims, storedName(v.Claim))
 	}
 	return r
 }
@@ -44,7 +44,7 @@ func (r retraction) write(archive *tar.Writer, created time.Time) error {
 
 func (r retraction) omissions() (omitted []claimdata.Omission) {
 	for _, claim := range r.Claims {
-		omitted = append(omitted, claimdata.Omission{Claim: claim, Reason: r.Reason, Missing: true})
+		omitted = append(omitted, claimdata.Omission{Claim: nameOfStored(claim), Reason: r.Reason, Missing: true})
 	}
 	return omitted
 }
@@ -80,7 +80,7 @@ func claimOf(entry string) string {
 	if !ok || len(names) < 3 {
 		return ""
 	}
-	return names[0] + "/" + names[1]
+	return nameOfStored(names[0] + "/" + names[1])
 }
 
 // checkUsed returns an error if the caller has been given data of a claim that has turned out to be retracted.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"runtime"
 	"slices"
 	"strings"
@@ -25,8 +26,29 @@ const (
 	StreamBuffer = 256 << 10
 )
 
-// volumeDir returns the directory of a claim's data in a backup.
-func volumeDir(claim string) string { return "volumes/" + claim }
+// volumeDir returns the directory of a volume's data in a backup.
+func volumeDir(name string) string { return "volumes/" + storedName(name) }
+
+// hostNamespace stands in a backup file where a claim has its namespace. No namespace can have that name.
+const hostNamespace = "_host/"
+
+// storedName returns the name that a claim or a host directory has in a backup file. A host directory is stored in the
+// form of a claim, so that its entries never mix with those of a directory inside it.
+func storedName(name string) string {
+	if path, ok := strings.CutPrefix(name, "/"); ok {
+		return hostNamespace + url.PathEscape(path)
+	}
+	return name
+}
+
+// nameOfStored reverses storedName.
+func nameOfStored(stored string) string {
+	escaped, ok := strings.CutPrefix(stored, hostNamespace)
+	if path, err := url.PathUnescape(escaped); ok && err == nil {
+		return "/" + path
+	}
+	return stored
+}
 
 // A ReadError is returned for a backup that has failed because of the claims that it names, and not because of its
 // destination. A backup without those claims may succeed.
@@ -36,7 +58,7 @@ type ReadError struct {
 }
 
 func (e *ReadError) Error() string {
-	return fmt.Sprintf("claim %s: %v", strings.Join(e.Claims, ", "), e.Err)
+	return fmt.Sprintf("volume %s: %v", strings.Join(e.Claims, ", "), e.Err)
 }
 
 func (e *ReadError) Unwrap() error { return e.Err }
@@ -97,7 +119,12 @@ func WriteWithVolumes(ctx context.Context, w io.Writer, index Index, content io.
 	}()
 
 	archive := volumes.Session.NewWriter(zip)
-	index.Volumes = slices.Concat(volumes.Groups...)
+	index.Volumes = nil
+	for _, v := range slices.Concat(volumes.Groups...) {
+		stored := *v
+		stored.Claim = storedName(v.Claim)
+		index.Volumes = append(index.Volumes, &stored)
+	}
 	index.Version = VolumesVersion
 	if err := writeState(archive.Writer, index, content); err != nil {
 		return err

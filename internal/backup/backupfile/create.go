@@ -10,11 +10,8 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
-
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
@@ -36,7 +33,7 @@ type Config struct {
 	File   string
 	Output io.Writer
 
-	// Volumes includes the data of the claims that Claims selects.
+	// Volumes includes the data of the claims and host directories that Claims selects.
 	Volumes bool
 	Claims  archive.Selection
 	// Images are the node's images that may be in no registry. The backup names them as omitted.
@@ -52,7 +49,7 @@ type Created struct {
 	Omitted []claimdata.Omission
 }
 
-// Missing returns the claims whose data should be in the backup, and could not be read.
+// Missing returns the omissions that the operator has not chosen.
 func (c Created) Missing() (missing []claimdata.Omission) {
 	for _, o := range c.Omitted {
 		if o.Missing {
@@ -92,11 +89,7 @@ func Create(ctx context.Context, c Config) (Created, error) {
 		if err != nil {
 			return err
 		}
-		var copied []types.UID
-		for _, v := range b.volumes {
-			copied = append(copied, v.ClaimUID)
-		}
-		offsite.RecordCopies(a.Node, copied, time.Now())
+		offsite.RecordCopies(a.Node, b.volumes, time.Now())
 		return nil
 	})
 	return done, err
@@ -111,6 +104,7 @@ type creation struct {
 	reserved tempfile.Reserve
 	done     Created
 	volumes  []*claimdata.Volume // those whose data is in the backup
+	targets  []coverage.Target
 	// failed has the error of each claim that has failed during an earlier attempt.
 	failed map[string]error
 }
@@ -185,7 +179,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 			return b.writeWithVolumes(ctx, output, s, content, session)
 		})
 	})
-	b.done.Omitted = s.Index.Omitted
+	b.done.Omitted = s.Index.Missing()
 	b.volumes = s.Index.Volumes
 	if err != nil || file == nil {
 		return err
@@ -196,6 +190,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		withVolumes:       b.Volumes,
 		claims:            b.Claims,
 		objects:           s.Objects,
+		targets:           b.targets,
 		unreadable:        unreadable,
 		hasIntactCopy:     func(v *claimdata.Volume) bool { return b.Gate.HasIntactCopy(ctx, v) },
 		restoreUnfinished: wasRestoring || unfinished.Exists(b.Node.Root),
@@ -216,9 +211,8 @@ func (b *creation) writeWithVolumes(ctx context.Context, output io.Writer, s *no
 
 // writeWithoutVolumes writes a backup that has only the state, and names all volumes as omitted.
 func (b *creation) writeWithoutVolumes(ctx context.Context, output io.Writer, s *nodestate.State, content io.Reader) error {
-	volumes := nodestate.OmitVolumes(s.Objects, "--volumes includes it")
-	s.Index.Omitted = slices.Concat(s.Index.Omitted, volumes, b.Gate.Unbound(ctx, s.Objects))
-	s.OmitHostPaths(nil)
+	s.OmitVolumes("--volumes includes it")
+	s.Index.Omitted = append(s.Index.Omitted, b.Gate.Unbound(ctx, s.Objects)...)
 	return b.write(output, func(w io.Writer) error { return archive.Write(w, s.Index, content) })
 }
 
@@ -238,48 +232,4 @@ func (b *creation) write(output io.Writer, write func(io.Writer) error) error {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
-}
-
-// survey adds the selected volumes to the index, and names all other volumes as omitted. It returns the
-// claims that are not selected and whose data cannot be read.
-func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *nodestate.State) (unreadable []string, _ error) {
-	for _, claim := range b.Claims.Only {
-		if _, err := s.Objects.Find(claim); err != nil {
-			return nil, fmt.Errorf("--claim %s: %w", claim, err)
-		}
-	}
-	for _, claim := range b.Claims.Except {
-		if s.Objects.Claim(claim) == nil {
-			b.Progress.Step(fmt.Sprintf("Warning: --exclude-claim %s: the node has no such claim", claim))
-		}
-	}
-
-	b.Progress.Step("measuring the claims")
-	session.SetObjects(s.Objects)
-	volumes, others := s.Objects.List()
-	for _, v := range volumes {
-		if !b.Claims.Has(v.Claim) {
-			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: "it is excluded"})
-			if session.Check(ctx, v) != nil {
-				unreadable = append(unreadable, v.Claim)
-			}
-			continue
-		}
-		if err := b.failed[v.Claim]; err != nil {
-			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: true})
-			continue
-		}
-		omittedInside, err := session.Survey(ctx, v)
-		if err != nil {
-			isMissing := !errors.Is(err, claimdata.ErrNoData)
-			omission := claimdata.Omission{Claim: v.Claim, Reason: err.Error(), Missing: isMissing}
-			s.Index.Omitted = append(s.Index.Omitted, omission)
-			continue
-		}
-		s.Index.Volumes = append(s.Index.Volumes, v)
-		s.Index.Omitted = append(s.Index.Omitted, omittedInside...)
-	}
-	s.Index.Omitted = slices.Concat(s.Index.Omitted, others, b.Gate.Unbound(ctx, s.Objects))
-	s.OmitHostPaths(s.Index.Volumes)
-	return unreadable, context.Cause(ctx)
 }

@@ -6,8 +6,6 @@ import (
 	"io"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
@@ -48,7 +46,7 @@ func Export(ctx context.Context, in *instance.Instance, claim string, w io.Write
 			if err := buffered.Flush(); err != nil {
 				return err
 			}
-			offsite.RecordCopies(a.Node, []types.UID{v.ClaimUID}, time.Now())
+			offsite.RecordCopies(a.Node, []*claimdata.Volume{v}, time.Now())
 			return nil
 		})
 	})

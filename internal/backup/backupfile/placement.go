@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -34,6 +35,7 @@ type successor struct {
 	withVolumes bool
 	claims      archive.Selection
 	objects     claimdata.Objects
+	targets     []coverage.Target
 	// unreadable are the excluded claims whose data is not there.
 	unreadable []string
 	// hasIntactCopy is [claimdata.Gate.HasIntactCopy].
@@ -77,9 +79,9 @@ func compare(former archive.Index, next successor) (_ verdict, why string) {
 
 	switch {
 	case len(lacking) > 0:
-		return writeBeside, "it has data of these claims, and the new backup has none: " + strings.Join(lacking, ", ")
+		return writeBeside, "it has data of these volumes, and the new backup has none: " + strings.Join(lacking, ", ")
 	case len(superseded) > 0:
-		return renameFormer, "it may have the last copy of earlier data of these claims: " + strings.Join(superseded, ", ")
+		return renameFormer, "it may have the last copy of earlier data of these volumes: " + strings.Join(superseded, ", ")
 	case otherStore, former.ID != next.ID:
 		return renameFormer, "it is of another node, or of a store that has been emptied since"
 	default:
@@ -102,7 +104,8 @@ func compareClaim(former archive.Index, next successor, old *claimdata.Volume, o
 		return writeBeside
 	}
 
-	if next.objects.Claim(old.Claim) == nil {
+	target := slices.IndexFunc(next.targets, func(t coverage.Target) bool { return t.Claim == old.Claim })
+	if target < 0 && next.objects.Claim(old.Claim) == nil {
 		// A claim that is absent from a restored store was not deleted: it may just be newer than that store.
 		wasRestored := former.StoreRestored != next.StoreRestored
 		if wasRestored || !next.isSafeToDrop(old) {
@@ -111,6 +114,9 @@ func compareClaim(former archive.Index, next successor, old *claimdata.Volume, o
 		return replace
 	}
 
+	if target >= 0 && next.targets[target].IsExcluded() {
+		return renameFormer
+	}
 	if next.claims.Has(old.Claim) {
 		return writeBeside // The claim was selected, and could not be read.
 	}
@@ -141,7 +147,7 @@ func hasSameData(old, current *claimdata.Volume) bool {
 		return false
 	}
 	// 0.3.0 recorded no mounts, so its backup cannot show that a disk has gone missing since.
-	if old.Kind == claimdata.Path && old.ClaimUID == "" {
+	if old.Kind == claimdata.Path && old.ClaimUID == "" && coverage.IsClaim(old.Claim) {
 		return false
 	}
 	wasEmptied := old.Bytes > 0 && current.Bytes == 0

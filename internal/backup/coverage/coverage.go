@@ -1,7 +1,8 @@
 // Package coverage decides what a backup covers, and so what a restore replaces.
 //
-// [Survey] turns the node's claims, annotations and settings into the volumes that a backup reads, and the paths
-// of the host that it omits. The backup records the result in its index and in the node's status. A restore and
+// A backup has all that the pods write, apart from what the operator has excluded. [Survey] turns the node's claims,
+// hostPath volumes, annotations and settings into the volumes that a backup reads, and the gaps that make it
+// incomplete (gaps.go). The backup records the result in its index and in the node's status. A restore and
 // "holdfast status" use those records. A restore also leaves unchanged what has been excluded since.
 //
 // All functions are pure, except that they ask a [Host] about files and mounts.
@@ -30,16 +31,20 @@ type Host interface {
 	FileType(path string) (fs.FileMode, bool)
 	// MountPoint returns the mount point above a path, and whether that filesystem survives a reboot.
 	MountPoint(path string) (point string, isDisk bool)
+	// IsOwn reports whether the node itself manages a directory, so that it is not the data of a pod that mounts it.
+	IsOwn(dir string) bool
+	// HasBackup reports whether an earlier backup has a directory.
+	HasBackup(dir string) bool
 }
 
 // A Node is the input of Survey.
 type Node struct {
 	Objects claimdata.Objects
-	// HostVolumes are the hostPath volumes of its pods, and HostPaths is its setting backups.hostPaths.
-	HostVolumes []hostvolume.Volume
-	HostPaths   []string
-	RootDir     string
-	Host        Host
+	// Usage has the hostPath volumes of its pods, and HostPaths is its setting backups.hostPaths.
+	Usage     HostUsage
+	HostPaths []string
+	RootDir   string
+	Host      Host
 }
 
 // A Target is a claim or a host directory, with the operator's choices for its backups.
@@ -51,42 +56,26 @@ type Target struct {
 	Excluded []string
 	// Err is set if an annotation is invalid.
 	Err error
+
+	// user is set for a host directory about which the operator has made no choice. isNew is then set unless a
+	// backup has its files already.
+	user  *User
+	isNew bool
 }
 
 // IsExcluded reports whether the operator has excluded the whole volume.
 func (t Target) IsExcluded() bool { return t.Mode == wellknown.BackupExclude }
 
-// A GapKind says why a backup omits a path.
-type GapKind string
-
-// The kinds of gaps. Their values are in the status of scheduled backups.
-const (
-	// Unannotated is a hostPath volume that is neither included nor excluded.
-	Unannotated GapKind = "unannotated"
-	// File is a hostPath volume that is a single file.
-	File GapKind = "file"
-	// Disk is a filesystem that is mounted inside a target.
-	Disk GapKind = "disk"
-	// NoData is a hostPath volume through which a pod reaches the host's system. It needs no backup.
-	NoData GapKind = "noData"
-)
-
-// A Gap is a path of the host that a backup omits, although the operator has not excluded it.
-type Gap struct {
-	Path string
-	Kind GapKind
-	// Annotation is the annotation that would exclude the path, or "".
-	Annotation string
-	// IsMissing is set for a hostPath volume that the backup must name as omitted. It is not set for a path such as
-	// /var/log, unless the operator has requested its backup.
-	IsMissing bool
-}
-
-// Coverage is what a scheduled backup of a node covers.
+// Coverage is what a backup of a node covers.
 type Coverage struct {
 	// Targets has the claims, and then the host directories, both sorted.
 	Targets []Target
 	Gaps    []Gap
+	// Omitted has the data of the API's other claims and volumes. It is Missing for a claim that the operator
+	// has not excluded, and whose storage no backup can read.
+	Omitted []claimdata.Omission
+	// Needless has the paths of the hostPath volumes that have no data, such as /var/log or a socket.
+	Needless []string
 
 	host Host
 }
@@ -94,21 +83,53 @@ type Coverage struct {
 // modes are the valid modes of a target, the strictest first.
 var modes = []string{wellknown.BackupFrozen, wellknown.BackupConsistent, wellknown.BackupLive, wellknown.BackupExclude}
 
-// Survey returns what a scheduled backup covers: the claims, the hostPath volumes for which a pod has an
-// annotation, and the directories that the configuration lists.
+// Survey returns what a backup covers: the claims, the directories that an annotation or the configuration names, and
+// all other directories in which pods store data.
 func Survey(n Node) Coverage {
-	targets := slices.Concat(n.claims(), n.directories())
+	c := Coverage{host: n.Host}
+	volumes, others := n.Objects.List()
+	c.Omitted = n.applyExclusions(others)
+	claims, chosen := n.claims(volumes), n.chosenDirectories()
+	directories := slices.Concat(chosen, n.otherDirectories(claims, chosen))
+	slices.SortFunc(directories, func(a, b Target) int { return cmp.Compare(a.Path, b.Path) })
+
+	targets := slices.Concat(claims, directories)
 	for i, t := range targets {
 		if !slices.Contains(modes, t.Mode) {
 			targets[i].Err = fmt.Errorf("its annotation %s has the value %.100q: want one of %s", t.Annotation, t.Mode, strings.Join(modes, ", "))
 		}
-		t.Omit(t.Excluded)
+		if t.user != nil {
+			// The choices for the volumes inside it stay in effect, and do not count for its size.
+			targets[i].Excluded = pathsInside(t.Path, targets)
+		}
+		t.Omit(targets[i].Excluded)
 	}
-	return Coverage{Targets: targets, Gaps: n.Gaps(targets), host: n.Host}
+	c.Targets = targets
+	c.Gaps, c.Needless = n.gaps(targets)
+	return c
 }
 
-func (n Node) claims() (targets []Target) {
-	volumes, _ := n.Objects.List()
+// pathsInside returns the paths of the targets below dir, relative to dir.
+func pathsInside(dir string, targets []Target) (paths []string) {
+	for _, t := range targets {
+		if relative, ok := strings.CutPrefix(filepath.Clean(t.Path), dir+"/"); ok && t.Kind != claimdata.Directory {
+			paths = append(paths, relative)
+		}
+	}
+	return paths
+}
+
+// applyExclusions accepts the omissions of the claims that the operator has excluded.
+func (n Node) applyExclusions(omitted []claimdata.Omission) []claimdata.Omission {
+	for i, o := range omitted {
+		if o.Missing && n.Objects.Claim(o.Claim).Annotations[wellknown.Backup] == wellknown.BackupExclude {
+			omitted[i] = excludedBy(o.Claim, wellknown.Backup)
+		}
+	}
+	return omitted
+}
+
+func (n Node) claims(volumes []*claimdata.Volume) (targets []Target) {
 	for _, v := range volumes {
 		annotations := n.Objects.Claim(v.Claim).Annotations
 		t := Target{Volume: v, Annotation: wellknown.Backup, Mode: cmp.Or(annotations[wellknown.Backup], wellknown.BackupConsistent)}
@@ -121,13 +142,14 @@ func (n Node) claims() (targets []Target) {
 	return targets
 }
 
-func (n Node) directories() (targets []Target) {
+// chosenDirectories returns the directories that an annotation or the configuration includes or excludes.
+func (n Node) chosenDirectories() (targets []Target) {
 	requests := map[string][]hostvolume.Volume{}
 	for _, dir := range n.HostPaths {
 		requests[dir] = []hostvolume.Volume{{Path: dir, Mode: wellknown.BackupLive}}
 	}
-	for _, v := range n.HostVolumes {
-		if v.Mode == wellknown.BackupExclude || (v.Mode != "" && n.kindOf(v.Path) != File) {
+	for _, v := range n.Usage.Volumes {
+		if v.Mode != "" && !v.IsNFS() && (v.Mode == wellknown.BackupExclude || !n.isFile(v.Path)) {
 			requests[v.Path] = append(requests[v.Path], v)
 		}
 	}
@@ -135,6 +157,42 @@ func (n Node) directories() (targets []Target) {
 		targets = append(targets, merge(requests[dir]))
 	}
 	return targets
+}
+
+// otherDirectories returns the directories with data for which the operator has made no choice. Each is a target of its
+// own even inside a chosen directory, because it may have a database, and the outer directory may be read without a freeze.
+func (n Node) otherDirectories(claims, chosen []Target) (targets []Target) {
+	seen := sets.New[string]()
+	for _, t := range chosen {
+		seen.Insert(t.Path)
+	}
+	for _, v := range n.Usage.Volumes {
+		if seen.Has(v.Path) || v.IsNFS() || !n.needsBackup(v.Path) || n.accountsFor(claims, v.Path) {
+			continue
+		}
+		seen.Insert(v.Path)
+		// A directory that is gone still needs its last backup. One that never existed has no data yet.
+		mode, exists := n.Host.FileType(v.Path)
+		hasBackup := n.Host.HasBackup(v.Path)
+		if mode.IsDir() || (!exists && hasBackup) {
+			user := n.Usage.userOf(v)
+			targets = append(targets, Target{
+				Volume: claimdata.HostDirectory(v.Path), Annotation: user.annotation(), Mode: wellknown.BackupConsistent,
+				user: &user, isNew: !hasBackup && !n.accountsFor(chosen, v.Path),
+			})
+		}
+	}
+	return targets
+}
+
+// needsBackup reports whether a path may have the data of a pod.
+func (n Node) needsBackup(path string) bool {
+	return pathclass.OnNode(path, n.RootDir).NeedsBackup() && !n.Host.IsOwn(path)
+}
+
+func (n Node) isFile(path string) bool {
+	mode, exists := n.Host.FileType(path)
+	return exists && mode.IsRegular()
 }
 
 // merge combines the requests for one directory, so that no pod's choice reduces the backup of another pod. The
@@ -167,68 +225,24 @@ func rank(mode string) int {
 	return len(modes)
 }
 
-// Gaps returns the hostPath volumes that a backup of the targets neither reads nor excludes.
-func (n Node) Gaps(targets []Target) (gaps []Gap) {
-	for _, v := range n.HostVolumes {
-		if hasGap(gaps, v.Path) || slices.ContainsFunc(targets, func(t Target) bool { return n.accountsFor(t, v) }) {
-			continue
-		}
-		gap := Gap{Path: v.Path, Kind: NoData, Annotation: wellknown.BackupVolumePrefix + v.Name}
-		if v.Mode != "" || pathclass.OnNode(v.Path, n.RootDir).NeedsBackup() {
-			gap.Kind = n.kindOf(v.Path)
-			gap.IsMissing = true
-		}
-		gaps = append(gaps, gap)
-	}
-	return gaps
-}
-
-// accountsFor reports whether a target decides about a volume. A backup of the target stops at other mounts. An
+// accountsFor reports whether one of the targets decides about a path. A backup of a target stops at other mounts. An
 // excluded directory says nothing about the volumes inside it, which may be those of other applications.
-func (n Node) accountsFor(t Target, v hostvolume.Volume) bool {
-	if v.Path == filepath.Clean(t.Path) {
-		return true
-	}
-	if !within(v.Path, t.Path) || t.IsExcluded() || t.excludes(v.Path) {
-		return false
-	}
-	inner, _ := n.Host.MountPoint(v.Path)
-	outer, _ := n.Host.MountPoint(t.Path)
-	return inner == outer
+func (n Node) accountsFor(targets []Target, path string) bool {
+	return slices.ContainsFunc(targets, func(t Target) bool {
+		if path == filepath.Clean(t.Path) {
+			return true
+		}
+		if !within(path, t.Path) || t.IsExcluded() || t.excludes(path) {
+			return false
+		}
+		inner, _ := n.Host.MountPoint(path)
+		outer, _ := n.Host.MountPoint(t.Path)
+		return inner == outer
+	})
 }
 
 func (t Target) excludes(path string) bool {
 	return slices.ContainsFunc(t.Excluded, func(relative string) bool { return within(path, filepath.Join(t.Path, relative)) })
-}
-
-// kindOf returns the kind of the gap that a hostPath volume would be.
-func (n Node) kindOf(path string) GapKind {
-	switch mode, exists := n.Host.FileType(path); {
-	case exists && mode.IsDir():
-		return Unannotated
-	case exists && mode.IsRegular():
-		return File
-	default:
-		return NoData
-	}
-}
-
-// DiskGaps returns the further gaps among the mounts that a backup has found inside its targets.
-func (c Coverage) DiskGaps(omitted []claimdata.Omission) (gaps []Gap) {
-	for _, o := range omitted {
-		isDecided := func(t Target) bool { return filepath.Clean(t.Path) == o.Path || t.excludes(o.Path) }
-		if !o.IsMount || hasGap(c.Gaps, o.Path) || hasGap(gaps, o.Path) || slices.ContainsFunc(c.Targets, isDecided) {
-			continue
-		}
-		if _, isDisk := c.host.MountPoint(o.Path); isDisk {
-			gaps = append(gaps, Gap{Path: o.Path, Kind: Disk})
-		}
-	}
-	return gaps
-}
-
-func hasGap(gaps []Gap, path string) bool {
-	return slices.ContainsFunc(gaps, func(g Gap) bool { return g.Path == path })
 }
 
 func within(path, dir string) bool {

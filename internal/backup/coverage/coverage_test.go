@@ -22,7 +22,7 @@ func TestModeOfHostDirectory(t *testing.T) {
 		configured  []string
 		want        string
 	}{
-		{[]string{""}, nil, ""},
+		{[]string{""}, nil, "consistent"},
 		{[]string{""}, []string{"/srv"}, "live"},
 		{[]string{"exclude"}, []string{"/srv"}, "live"},
 		{[]string{"exclude", ""}, nil, "exclude"},
@@ -36,7 +36,7 @@ func TestModeOfHostDirectory(t *testing.T) {
 			paths = append(paths, hostvolume.Volume{Path: "/srv", Mode: mode})
 		}
 		var got []string
-		for _, target := range Survey(Node{HostVolumes: paths, HostPaths: test.configured, Host: fakeHost{}}).Targets {
+		for _, target := range Survey(Node{Usage: HostUsage{Volumes: paths}, HostPaths: test.configured, Host: fakeHost{}}).Targets {
 			got = append(got, target.Mode)
 		}
 		if !slices.Equal(got, strings.Fields(test.want)) {
@@ -59,15 +59,26 @@ func FuzzParseExcludePaths(f *testing.F) {
 	})
 }
 
-// A fakeHost has a disk at /srv/disk, and memory at /srv/tmp. Names with a dot are files.
+// A fakeHost has a disk at /srv/disk, and memory at /srv/tmp. Names with a dot are files, and the other names say
+// what they are.
 type fakeHost struct{}
 
 func (fakeHost) FileType(path string) (fs.FileMode, bool) {
-	if strings.Contains(path, ".") {
+	switch {
+	case strings.Contains(path, "absent"):
+		return 0, false
+	case strings.Contains(path, "socket"):
+		return fs.ModeSocket, true
+	case strings.Contains(path, "."):
 		return 0, true
+	default:
+		return fs.ModeDir, true
 	}
-	return fs.ModeDir, true
 }
+
+func (fakeHost) IsOwn(dir string) bool { return dir == "/manifests" }
+
+func (fakeHost) HasBackup(dir string) bool { return strings.HasSuffix(dir, "saved") }
 
 func (fakeHost) MountPoint(path string) (string, bool) {
 	for _, point := range []string{"/srv/disk", "/srv/tmp"} {
@@ -92,18 +103,20 @@ func pod(mounts string) []hostvolume.Volume {
 	return hostvolume.Of(annotations, spec)
 }
 
-func TestLogCollectorsNeedNoBackup(t *testing.T) {
-	for path, want := range map[string]GapKind{
-		"/var/log": NoData, "/var/log/pods": NoData, "/var/log/flb-storage": NoData, "/var/lib": NoData, "/etc/machine-id": NoData,
-		"/var/lib/docker": NoData, "/var/lib/docker/containers": NoData, "/node/logs/pods": NoData, "/node/containerd": NoData,
-		"/var/lib/filebeat-data": NoData, "/var/lib/otelcol": NoData, "/var/lib/vector": NoData, "/etc/containerd/certs.d": NoData,
-		"/var/lib/docker/volumes/db": Unannotated, "/var/lib/loki": Unannotated,
-	} {
-		gaps := Survey(Node{HostVolumes: pod(path), RootDir: "/node", Host: fakeHost{}}).Gaps
-		if len(gaps) != 1 || gaps[0].Kind != want || gaps[0].IsMissing != (want != NoData) {
-			t.Fatalf("%s: got %v, want the kind %s", path, gaps, want)
+func survey(volumes ...[]hostvolume.Volume) Coverage {
+	return Survey(Node{Usage: HostUsage{Volumes: slices.Concat(volumes...)}, RootDir: "/node", Host: fakeHost{}})
+}
+
+func TestPathsWithoutDataNeedNoBackup(t *testing.T) {
+	for path := range strings.FieldsSeq(`/ /etc /etc/localtime /etc/machine-id /etc/containerd/certs.d /var/lib /var/lib/kubelet/plugins
+		/var/log /var/log/pods /var/log/flb-storage /var/lib/docker /var/lib/docker/containers /var/lib/filebeat-data /var/lib/otelcol /var/lib/vector
+		/node /node/logs/pods /node/containerd /manifests /srv/socket /srv/absent /run/app /dev/ttyUSB0 /proc /srv/films:ro`) {
+		if c := survey(pod(path)); len(c.Targets) > 0 || len(c.Gaps) > 0 {
+			t.Errorf("%s: got %+v, want neither a target nor a gap", path, c)
 		}
-		if got := IsNeedless(gaps[0].Omission(true), "/node"); got == gaps[0].IsMissing {
+	}
+	for path, want := range map[string]bool{"/var/log": true, "/var/lib/loki": false} {
+		if got := IsNeedless(claimdata.Omission{Path: path, Reason: unannotatedPrefix + "x"}, "/node"); got != want {
 			t.Errorf("%s: an earlier release's omission is needless: got %t", path, got)
 		}
 	}
@@ -111,26 +124,30 @@ func TestLogCollectorsNeedNoBackup(t *testing.T) {
 
 func TestSurvey(t *testing.T) {
 	for name, test := range map[string]struct{ pod, other, want string }{
-		"read-only":                {pod: "/a=live:ro /b:ro", want: "/a[]"},
-		"no annotation":            {pod: "/a /var/log /etc/localtime", want: "/a:unannotated /var/log:noData /etc/localtime:noData"},
-		"inside a directory":       {pod: "/a=live /a/b /a/c.db=live", want: "/a[]"},
-		"excluded inside":          {pod: "/a=live /a/b=exclude:ro", want: "/a[b]"},
-		"excluded by another pod":  {pod: "/a=live", other: "/a/b=exclude", want: "/a[]"},
-		"excluded by one of two":   {pod: "/a=live /a/b=exclude", other: "/a=live", want: "/a[]"},
-		"inside an exclusion":      {pod: "/a=exclude", other: "/a/b", want: "/a/b:unannotated"},
-		"single files":             {pod: "/a.db /b.db=consistent /c.db=exclude", want: "/a.db:file /b.db:file"},
-		"a disk inside":            {pod: "/srv=live", want: "/srv[] /srv/disk:disk"},
-		"a disk that a pod mounts": {pod: "/srv=live /srv/disk", want: "/srv[] /srv/disk:unannotated"},
-		"a disk that is backed up": {pod: "/srv=live /srv/disk=live", want: "/srv[] /srv/disk[]"},
-		"a disk that is excluded":  {pod: "/srv=live /srv/disk=exclude", want: "/srv[disk]"},
+		"read-only":                  {pod: "/a=live:ro /b:ro", want: "/a=live[]"},
+		"no annotation":              {pod: "/a /var/lib/loki /var/log", want: "/a=consistent[] /var/lib/loki=consistent[]"},
+		"two writers":                {pod: "/a", other: "/a", want: "/a=consistent[]"},
+		"one of them excludes it":    {pod: "/a", other: "/a=exclude"},
+		"deleted since its backup":   {pod: "/absent-saved", want: "/absent-saved=consistent[]"},
+		"inside a live directory":    {pod: "/a=live /a/c.db=live", other: "/a/db", want: "/a=live[] /a/db=consistent[]"},
+		"excluded inside":            {pod: "/a=live /a/b=exclude:ro", want: "/a=live[b]"},
+		"excluded by another pod":    {pod: "/a=live", other: "/a/b=exclude", want: "/a=live[]"},
+		"excluded by one of two":     {pod: "/a=live /a/b=exclude", other: "/a=live", want: "/a=live[]"},
+		"a file manager":             {pod: "/a", other: "/a/films=exclude /a/db", want: "/a=consistent[db,films] /a/db=consistent[]"},
+		"inside an exclusion":        {pod: "/a=exclude", other: "/a/b", want: "/a/b=consistent[]"},
+		"single files":               {pod: "/a.db /b.db=consistent /c.db=exclude /d /d/e.db", want: "/d=consistent[] /a.db:file /b.db:file"},
+		"a disk inside":              {pod: "/srv=live", want: "/srv=live[] /srv/disk:disk"},
+		"a disk that a pod mounts":   {pod: "/srv=live /srv/disk", want: "/srv=live[] /srv/disk=consistent[]"},
+		"a disk that is excluded":    {pod: "/srv=live /srv/disk=exclude", want: "/srv=live[disk]"},
+		"a disk inside, unannotated": {pod: "/srv", want: "/srv=consistent[] /srv/disk:disk"},
 	} {
-		c := Survey(Node{HostVolumes: slices.Concat(pod(test.pod), pod(test.other)), RootDir: "/node", Host: fakeHost{}})
+		c := survey(pod(test.pod), pod(test.other))
 		var got []string
 		var mounts []claimdata.Omission
 		for _, target := range slices.DeleteFunc(slices.Clone(c.Targets), Target.IsExcluded) {
-			got = append(got, fmt.Sprint(target.Path, target.Uncovered))
+			got = append(got, fmt.Sprintf("%s=%s[%s]", target.Path, target.Mode, strings.Join(target.Uncovered, ",")))
 			if target.Path == "/srv" {
-				mounts = []claimdata.Omission{{Path: "/srv/disk", Reason: "it is another mount", IsMount: true}, {Path: "/srv/tmp", Reason: "it is another mount", IsMount: true}}
+				mounts = []claimdata.Omission{{Path: "/srv/disk", IsMount: true}, {Path: "/srv/tmp", IsMount: true}}
 			}
 		}
 		for _, gap := range slices.Concat(c.Gaps, c.DiskGaps(mounts)) {
@@ -138,6 +155,40 @@ func TestSurvey(t *testing.T) {
 		}
 		if !slices.Equal(got, strings.Fields(test.want)) {
 			t.Errorf("%s: got %q, want %s", name, got, test.want)
+		}
+	}
+}
+
+func TestOnlyANewLargeDirectoryWaits(t *testing.T) {
+	for mounts, want := range map[string]string{
+		"/films": "/films", "/films=live": "", "/films-saved": "", "/a=live /a/films": "", "/saved /saved/films": "/saved/films",
+		"/srv=live /srv/disk/films": "/srv/disk/films",
+	} {
+		var got string
+		for _, target := range survey(pod(mounts)).Targets {
+			target.Length = MaxUnaskedBytes
+			if _, waits := target.SizeGap(); waits {
+				t.Errorf("%s waits at the limit", target.Path)
+			}
+			target.Length++
+			gap, _ := target.SizeGap()
+			got += gap.Path
+		}
+		if got != want {
+			t.Errorf("%s: got %q as waiting, want %q", mounts, got, want)
+		}
+	}
+}
+
+func TestNFSVolumeOfAPod(t *testing.T) {
+	for mode, want := range map[string]int{"": 1, "live": 1, "exclude": 0} {
+		spec := corev1.PodSpec{
+			Volumes:    []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "/etc", Path: "/a"}}}},
+			Containers: []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{Name: "v"}}}},
+		}
+		c := survey(hostvolume.Of(map[string]string{wellknown.BackupVolumePrefix + "v": mode}, spec))
+		if len(c.Gaps) != want || len(c.Targets)+len(hostvolume.Writable(spec)) > 0 {
+			t.Errorf("%q: got %+v, want %d gaps, and no path of the host", mode, c, want)
 		}
 	}
 }
@@ -174,9 +225,28 @@ func TestUncoveredInEarlierRelease(t *testing.T) {
 }
 
 func TestOfApplication(t *testing.T) {
-	photos := control.Application{HostVolumes: pod("/a=live /b=live /c=live")}
-	browser := control.Application{Claims: []string{"x/db"}, HostVolumes: pod("/a=exclude /b /c=live:ro /d")}
-	if got, want := OfApplication(browser, []control.Application{photos, browser}), []string{"x/db", "/c", "/d"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	application := func(name, mounts string) control.Application {
+		app := control.Application{Name: name, HostVolumes: pod(mounts)}
+		for mount := range strings.FieldsSeq(mounts) {
+			if path, _, _ := strings.Cut(mount, "="); !strings.HasSuffix(mount, ":ro") {
+				app.HostPaths = append(app.HostPaths, path)
+			}
+		}
+		return app
+	}
+	for name, test := range map[string]struct{ own, other, want string }{
+		"its own":                    {"/a /b=live /c=exclude", "/d /a:ro", "[/a /b] map[] []"},
+		"a download directory":       {"/a /dl", "/dl", "[/a] map[/dl:other] []"},
+		"it has asked for that":      {"/dl=live", "/dl", "[/dl] map[] []"},
+		"only the other has asked":   {"/a", "/a=live:ro", "[] map[/a:other] []"},
+		"the other writes above":     {"/media/dl", "/media", "[] map[/media/dl:other] []"},
+		"a file manager excludes it": {"/srv/db", "/srv=exclude / /var/log", "[/srv/db] map[] []"},
+		"the other writes inside":    {"/site=live", "/site/blog /site/logo:ro", "[/site] map[] [/site/blog]"},
+	} {
+		app := application("app", test.own)
+		data := OfApplication(app, []control.Application{app, application("other", test.other)})
+		if got := fmt.Sprint(data.Own, data.Shared, data.Foreign); got != test.want {
+			t.Errorf("%s: got %s, want %s", name, got, test.want)
+		}
 	}
 }

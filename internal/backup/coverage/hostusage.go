@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,18 +14,74 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // HostUsage is what a node's pods and workloads say about the paths of the host.
 type HostUsage struct {
 	// Volumes are the hostPath volumes that backups act on.
 	Volumes []hostvolume.Volume
+	// Users has an object that mounts each of their paths, as far as one is known.
+	Users map[string]User
 	// Writable has the paths that pods can write.
 	Writable []string
 	// Ignored are the annotated volumes that backups do not act on.
 	Ignored []IgnoredVolume
 	// IsRestricted indicates that some namespace does not admit all pods.
 	IsRestricted bool
+}
+
+// A User is the object that a remedy names for a volume.
+type User struct {
+	Object health.Object
+	// Volume is the name of the volume in its pods.
+	Volume string
+}
+
+func (u User) annotation() string { return wellknown.BackupVolumePrefix + u.Volume }
+
+// template says where the annotation belongs.
+func (u User) template() string {
+	switch u.Object.Kind {
+	case "":
+		return "the pod's template (or its HelmChart)"
+	case "Pod":
+		return u.Object.String()
+	default:
+		return "the pod template of " + u.Object.String() + " (or its HelmChart)"
+	}
+}
+
+func (u User) exclusionHint() shellword.Remedy {
+	return shellword.Remedyf("if it needs no backup, give %s the annotation %s: exclude", u.template(), u.annotation())
+}
+
+// AddUser notes that an object mounts a volume. A workload takes the place of a pod, which may be one of its own.
+func (u *HostUsage) AddUser(object health.Object, v hostvolume.Volume) {
+	if u.Users == nil {
+		u.Users = map[string]User{}
+	}
+	if known, ok := u.Users[v.Path]; !ok || (known.Object.Kind == "Pod" && object.Kind != "Pod") {
+		u.Users[v.Path] = User{Object: object, Volume: v.Name}
+	}
+}
+
+func (u HostUsage) userOf(v hostvolume.Volume) User {
+	return cmp.Or(u.Users[v.Path], User{Volume: v.Name})
+}
+
+// DataPaths returns the sorted paths that may have the data of pods, and that no pod excludes. It reads no file.
+func (u HostUsage) DataPaths(rootDir string) []string {
+	data, excluded := sets.New[string](), sets.New[string]()
+	for _, v := range u.Volumes {
+		switch {
+		case v.Mode == wellknown.BackupExclude:
+			excluded.Insert(v.Path)
+		case !v.IsNFS() && (v.Mode != "" || pathclass.OnNode(v.Path, rootDir).NeedsBackup()):
+			data.Insert(v.Path)
+		}
+	}
+	return sets.List(data.Difference(excluded).Union(u.requested(nil)))
 }
 
 // An IgnoredVolume is a hostPath volume whose annotation may be that of a user who has no access to the host.
@@ -62,6 +119,7 @@ func (u *HostUsage) Add(policy *podsecurity.Policy, object health.Object, templa
 	u.Volumes = append(u.Volumes, volumes...)
 	u.Writable = append(u.Writable, hostvolume.Writable(template.Spec)...)
 	for _, v := range volumes {
+		u.AddUser(object, v)
 		paths = append(paths, v.Path)
 	}
 	return paths
@@ -95,7 +153,7 @@ func (u HostUsage) Unmet(hostPaths []string) (unmet []IgnoredVolume) {
 func (u HostUsage) requested(hostPaths []string) sets.Set[string] {
 	paths := sets.New(hostPaths...)
 	for _, v := range u.Volumes {
-		if v.Mode != wellknown.BackupExclude && slices.Contains(modes, v.Mode) {
+		if v.Mode != wellknown.BackupExclude && slices.Contains(modes, v.Mode) && !v.IsNFS() {
 			paths.Insert(v.Path)
 		}
 	}

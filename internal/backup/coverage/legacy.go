@@ -30,6 +30,9 @@ func uncoveredByOmissions(v *claimdata.Volume, omitted []claimdata.Omission) (pa
 	return paths
 }
 
+// unannotatedPrefix begins the reason for which a release before 0.12.0 omitted a hostPath volume.
+const unannotatedPrefix = "it is a hostPath volume, and its pod has no annotation "
+
 // IsNeedless reports whether an omission names a path that needs no backup, as the releases before 0.11.0 did. root
 // is the root directory of the node that made the backup.
 func IsNeedless(o claimdata.Omission, root string) bool {

@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -23,8 +26,8 @@ const (
 	hostPathsVersion = 1
 )
 
-// A hostPathsRecord has the annotated hostPath volumes as of the last run on the running node. It stands in for
-// the agent, which alone knows the owner's manifests. The record is in every backup.
+// A hostPathsRecord has the hostPath volumes as of the last run on the running node, or its last "holdfast down".
+// It stands in for the agent, which alone knows the owner's manifests. The record is in every backup.
 type hostPathsRecord struct {
 	Version int                 `json:"version"`
 	Volumes []hostvolume.Volume `json:"volumes"`
@@ -47,19 +50,16 @@ func (a Access) SaveHostPaths(usage coverage.HostUsage) error {
 	if !a.Running {
 		return nil
 	}
-	record := hostPathsRecord{Version: hostPathsVersion, Volumes: annotated(usage.Volumes), Checked: true, Writable: usage.Writable}
+	record := hostPathsRecord{Version: hostPathsVersion, Volumes: usage.Volumes, Checked: true, Writable: usage.Writable}
 	present, err := loadHostPaths(a.Node.Root)
 	if errors.Is(err, statefile.ErrNewer) {
 		return err
 	}
-	if present.Checked && slices.Equal(present.Volumes, record.Volumes) && slices.Equal(present.Writable, record.Writable) {
+	isEmpty := len(record.Volumes)+len(record.Writable) == 0
+	if (present.Checked || (isEmpty && err == nil)) && slices.Equal(present.Volumes, record.Volumes) && slices.Equal(present.Writable, record.Writable) {
 		return nil
 	}
 	return statefile.Save(a.Node.Path(hostPathsFile), record)
-}
-
-func annotated(volumes []hostvolume.Volume) []hostvolume.Volume {
-	return slices.DeleteFunc(slices.Clone(volumes), func(v hostvolume.Volume) bool { return v.Mode == "" })
 }
 
 // RecordedWritable returns the paths that pods could write at the last scheduled backup of the node in a root
@@ -88,7 +88,7 @@ func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (cove
 	apps, errApps := ListApplications(ctx, a.Node)
 	static, errStatic := a.staticHostVolumes(ctx)
 	usage := withApplications(inStore, apps)
-	usage.Volumes = append(usage.Volumes, annotated(static)...)
+	usage.Volumes = append(usage.Volumes, static...)
 	if errApps != nil || errStatic != nil || !areComplete(apps) {
 		record, err := loadHostPaths(a.Node.Root)
 		if err != nil {
@@ -115,21 +115,24 @@ func (a Access) staticHostVolumes(ctx context.Context) ([]hostvolume.Volume, err
 	return control.NewClient(a.Node.ControlSocket()).StaticHostVolumes(ctx)
 }
 
-// withApplications adds the annotated volumes of applications, and all volumes of stopped applications. The result
-// shares no memory with inStore.
+// withApplications adds the volumes of applications, which may be stopped. The result shares no memory with inStore.
 func withApplications(inStore coverage.HostUsage, apps []control.Application) coverage.HostUsage {
 	usage := inStore
 	usage.Volumes = slices.Clone(inStore.Volumes)
 	usage.Writable = slices.Clone(inStore.Writable)
 	usage.Ignored = slices.Clone(inStore.Ignored)
+	usage.Users = maps.Clone(inStore.Users)
 	for _, app := range apps {
 		usage.Writable = append(usage.Writable, app.HostPaths...)
 		for _, v := range app.HostVolumes {
 			// During a pause, the owner may have edited the workload in the API. On a node with a restricted
 			// namespace, so may a user.
 			mayBeEdited := app.State == appstatus.Paused && !v.ByChart && !inStore.IsRestricted && hasPath(inStore.Volumes, v.Path)
-			if hasStopped(app) || (v.Mode != "" && !mayBeEdited) {
+			if hasStopped(app) || !mayBeEdited {
 				usage.Volumes = append(usage.Volumes, v)
+			}
+			if _, isKnown := usage.Users[v.Path]; !isKnown {
+				usage.AddUser(health.Object{Kind: "application", Name: app.Name}, v)
 			}
 		}
 	}
@@ -159,13 +162,42 @@ func hasPath(volumes []hostvolume.Volume, path string) bool {
 	return slices.ContainsFunc(volumes, func(p hostvolume.Volume) bool { return p.Path == path })
 }
 
-// CoverageOf returns what a scheduled backup of the node covers.
-func (a Access) CoverageOf(objects claimdata.Objects, hostVolumes []hostvolume.Volume) coverage.Coverage {
+// CoverageOf returns what a backup of the node covers. hasBackup reports whether an earlier backup has a host directory.
+func (a Access) CoverageOf(objects claimdata.Objects, usage coverage.HostUsage, hasBackup func(dir string) bool) coverage.Coverage {
 	return coverage.Survey(coverage.Node{
-		Objects:     objects,
-		HostVolumes: hostVolumes,
-		HostPaths:   a.Settings.Backups.HostPaths,
-		RootDir:     a.Node.Root,
-		Host:        claimdata.Host{},
+		Objects:   objects,
+		Usage:     usage,
+		HostPaths: a.Settings.Backups.HostPaths,
+		RootDir:   a.Node.Root,
+		Host:      host{access: a, hasBackup: hasBackup},
 	})
 }
+
+// IsOwnDirectory reports whether a path is in the node's manifest directory or among its backups, or is a pool.
+func (a Access) IsOwnDirectory(path string) bool {
+	dirs := []string{a.Settings.ManifestDir, a.Settings.Backups.Dir(), a.Settings.Snapshots.Path(a.Node)}
+	return a.Gate.IsPool(path) || slices.ContainsFunc(dirs, func(dir string) bool { return dir != "" && strings.HasPrefix(path+"/", dir+"/") })
+}
+
+// A host implements [coverage.Host].
+type host struct {
+	claimdata.Host
+	access    Access
+	hasBackup func(dir string) bool
+}
+
+// FileType counts a path whose disk is not mounted as a directory, so that its backup fails instead of passing it over.
+func (h host) FileType(path string) (fs.FileMode, bool) {
+	mode, exists := h.Host.FileType(path)
+	if exists {
+		return mode, true
+	}
+	if volume, _ := h.access.Gate.UnmountedDisk(path); volume != "" {
+		return fs.ModeDir, true
+	}
+	return 0, false
+}
+
+func (h host) IsOwn(dir string) bool { return h.access.IsOwnDirectory(dir) }
+
+func (h host) HasBackup(dir string) bool { return h.hasBackup != nil && h.hasBackup(dir) }

@@ -22,7 +22,7 @@ func TestHostPathsOfApplications(t *testing.T) {
 		"stopped, and undecided":       {stopped: true, declared: plain, want: plain},
 		"stopped, and shared":          {stopped: true, declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
 		"starting":                     {declared: annotated, want: annotated},
-		"a Job that has ended":         {declared: plain},
+		"a Job that has ended":         {declared: plain, want: plain},
 		"starting, and shared":         {declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
 		"paused, and edited by anyone": {paused: true, restricted: true, declared: annotated, inStore: plain, want: slices.Concat(plain, annotated)},
 		"a paused chart":               {paused: true, declared: byChart, inStore: plain, want: slices.Concat(plain, byChart)},

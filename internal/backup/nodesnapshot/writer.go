@@ -193,8 +193,7 @@ func (s *Writer) Write(sequence int, lastDigest string) (err error) {
 	defer func() { err = errors.Join(err, file.Remove()) }()
 
 	state.Index.Sequence = sequence
-	state.Index.Omitted = append(state.Index.Omitted, nodestate.OmitVolumes(state.Objects, "snapshots contain no volumes")...)
-	state.OmitHostPaths(nil)
+	state.OmitVolumes("snapshots contain no volumes")
 	err = state.WithContent(s.dir, reserved, func(content io.Reader) error {
 		return archive.Seal(in, file.Writer(), func(w io.Writer) error { return archive.Write(w, state.Index, content) })
 	})

@@ -19,7 +19,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -114,21 +113,6 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 // Omit records that the backup lacks a path.
 func (s *State) Omit(path, reason string) {
 	s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Path: path, Reason: reason})
-}
-
-// OmitHostPaths names the pods' own hostPath volumes as omitted from a file that has all data of those volumes.
-func (s *State) OmitHostPaths(included []*claimdata.Volume) {
-	var targets []coverage.Target
-	for _, v := range included {
-		targets = append(targets, coverage.Target{Volume: v})
-	}
-	volumes := slices.SortedFunc(slices.Values(s.Host.Volumes), hostvolume.Compare)
-	node := coverage.Node{HostVolumes: volumes, RootDir: s.Index.RootDir, Host: claimdata.Host{}}
-	for _, gap := range node.Gaps(targets) {
-		if gap.IsMissing {
-			s.Index.Omitted = append(s.Index.Omitted, gap.Omission(false))
-		}
-	}
 }
 
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the
@@ -259,12 +243,17 @@ func (s *State) WithContent(dir string, reserved tempfile.Reserve, use func(cont
 	return use(io.MultiReader(store, spool))
 }
 
-// OmitVolumes names the data of all claims as omitted. It touches no volume.
-func OmitVolumes(objects claimdata.Objects, reason string) []claimdata.Omission {
-	volumes, others := objects.List()
-	var omitted []claimdata.Omission
+// OmitVolumes names the data of all claims and host directories as omitted, by the operator's choice. It touches no volume.
+func (s *State) OmitVolumes(reason string) {
+	volumes, others := s.Objects.List()
 	for _, v := range volumes {
-		omitted = append(omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
+		s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
 	}
-	return append(omitted, others...)
+	for _, o := range others {
+		o.Missing = false
+		s.Index.Omitted = append(s.Index.Omitted, o)
+	}
+	for _, path := range s.Host.DataPaths(s.Index.RootDir) {
+		s.Omit(path, reason)
+	}
 }

@@ -18,16 +18,16 @@ func TestGapsFollowThePresentAnnotations(t *testing.T) {
 		hostPaths []string
 		remains   bool
 	}{
-		"nothing has changed":               {kind: coverage.Unannotated, volumes: volumes{unannotated}, remains: true},
-		"no pod mounts it any more":         {kind: coverage.Unannotated},
-		"a directory is included":           {kind: coverage.Unannotated, volumes: volumes{{Path: path, Mode: "consistent"}}},
+		"nothing has changed":               {kind: coverage.Large, volumes: volumes{unannotated}, remains: true},
+		"no pod mounts it any more":         {kind: coverage.Large},
+		"a directory is included":           {kind: coverage.Large, volumes: volumes{{Path: path, Mode: "consistent"}}},
 		"a file is excluded":                {kind: coverage.File, volumes: volumes{unannotated, {Path: path, Mode: "exclude"}}},
 		"a file cannot be included":         {kind: coverage.File, volumes: volumes{{Path: path, Mode: "consistent"}}, remains: true},
 		"a file's directory is listed":      {kind: coverage.File, volumes: volumes{unannotated}, hostPaths: []string{"/srv/app"}},
 		"a file's directory is annotated":   {kind: coverage.File, volumes: volumes{unannotated, {Path: "/srv/app", Mode: "live"}}},
 		"a file's directory is excluded":    {kind: coverage.File, volumes: volumes{unannotated, {Path: "/srv/app", Mode: "exclude"}}, remains: true},
 		"a similar directory is listed":     {kind: coverage.File, volumes: volumes{unannotated}, hostPaths: []string{"/srv/ap"}, remains: true},
-		"the outer directory has missed it": {kind: coverage.Unannotated, volumes: volumes{unannotated}, hostPaths: []string{"/srv"}, remains: true},
+		"the outer directory has missed it": {kind: coverage.Large, volumes: volumes{unannotated}, hostPaths: []string{"/srv"}, remains: true},
 		"a disk that no pod mounts":         {kind: coverage.Disk, hostPaths: []string{"/srv/app"}, remains: true},
 		"a disk is listed":                  {kind: coverage.Disk, hostPaths: []string{path}},
 	} {
@@ -36,13 +36,5 @@ func TestGapsFollowThePresentAnnotations(t *testing.T) {
 		if slices.Contains(got, gap) != test.remains || !slices.Contains(got, outer) {
 			t.Errorf("%s: got the parts %+v, want the gap to remain: %t", name, got, test.remains)
 		}
-	}
-}
-
-func TestOnlyTheOuterGapIsReported(t *testing.T) {
-	gap := func(path string) Part { return PartOfGap(coverage.Gap{Path: path, Kind: coverage.Unannotated}) }
-	want := []Part{gap("/srv/media"), gap("/srv/media2"), {Name: "/srv/media/config", Mode: "live"}}
-	if got := withoutInnerGaps(append(slices.Clone(want), gap("/srv/media/tv"))); !slices.Equal(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

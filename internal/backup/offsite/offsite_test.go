@@ -107,7 +107,7 @@ func TestProblems(t *testing.T) {
 		{"a claim is missing", lacksClaim, idle, claim(Day, ""), "BackupIncomplete error"},
 		{"it was excluded since", lacksClaim, idle, claim(Day, wellknown.BackupExclude), ""},
 		{"it was deleted since", lacksClaim, idle, nil, ""},
-		{"no run can store a claim", skipsClaim, idle, claim(Day, ""), "BackupIncomplete warning"},
+		{"no run can store a claim", skipsClaim, idle, claim(Day, ""), "BackupIncomplete error"},
 		{"the operator knows that", skipsClaim, idle, claim(Day, wellknown.BackupExclude), ""},
 		{"an upload outlasts a run", with(Part{Waiting: ago(time.Hour)}), idle, nil, ""},
 		{"a small volume is read whole", with(Part{FullRead: 1 << 20}), idle, nil, ""},
@@ -115,7 +115,7 @@ func TestProblems(t *testing.T) {
 		{"a first upload is long", with(Part{Waiting: ago(2 * time.Hour)}), idle, nil, "BackupOverdue warning"},
 		{"a later one is", with(Part{Waiting: ago(2 * time.Hour), Time: ago(Day)}), idle, nil, "BackupOverdue error"},
 		{"no FUSE", Status{Succeeded: now, Check: checked, LacksFUSE: true, Parts: []Part{{Mode: "consistent"}}}, idle, nil, "HostUnfit warning"},
-		{"a bind mount", with(Part{Name: "/srv", Undecided: "annotation"}), idle, nil, "HostPathNotBackedUp warning"},
+		{"a bind mount", with(Part{Name: "/srv", Gap: "unannotated"}), idle, nil, "HostPathNotBackedUp error"},
 		{"the check has failed", Status{Succeeded: now, Check: Task{Attempted: now, Failure: failure}}, idle, nil, "BackupCheckFailed error"},
 		{"the check never finishes", Status{Succeeded: now, Since: ago(3 * Week)}, idle, nil, "BackupCheckFailed warning"},
 		{"nothing can be deleted", Status{Succeeded: now, Check: checked, Retention: Task{Failure: failure}}, idle, nil, "BackupRetentionFailed warning"},
@@ -147,9 +147,17 @@ func TestUnprotected(t *testing.T) {
 		{"empty", claim(2*Day, ""), []v1alpha1.VolumeMetrics{empty}, nil, false},
 		{"excluded", claim(2*Day, wellknown.BackupExclude), nil, nil, false},
 	} {
-		if got := Unprotected(test.claims, test.usage, func() Copies { return test.copies }, now); (len(got) > 0) != test.warns {
+		if got := Unprotected(Data{Claims: test.claims, Usage: test.usage}, func() Copies { return test.copies }, now); (len(got) > 0) != test.warns {
 			t.Errorf("%s: got %v", test.name, got)
 		}
+	}
+}
+
+func TestUnprotectedDirectories(t *testing.T) {
+	data := Data{Directories: []string{"/copied", "/db", "/empty"}, HasOwnData: func(dir string) bool { return dir != "/empty" }}
+	got := Unprotected(data, func() Copies { return Copies{"/copied": ago(Day), "/db": ago(2 * Week)} }, now)
+	if len(got) != 1 || !strings.HasSuffix(got[0].Message, ": /db") {
+		t.Errorf("got %v, want a warning of /db alone", got)
 	}
 }
 

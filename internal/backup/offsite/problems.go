@@ -22,7 +22,7 @@ const catchUpTime = 15 * time.Minute
 // Problems reports the backups that have failed, are overdue or are incomplete. claims are all claims of the node.
 func (s *Scheduler) Problems(claims []*v1.PersistentVolumeClaim, requests Requests) []health.Problem {
 	status, last := s.state()
-	status.Parts = withoutInnerGaps(withoutSettledGaps(status.Parts, requests))
+	status.Parts = withoutSettledGaps(status.Parts, requests)
 	return problems(s.cfg.Schedule, status, last, claims, time.Now())
 }
 
@@ -98,20 +98,12 @@ func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Prob
 	switch {
 	case p.isGap():
 		return gapProblem(p), true
-	case p.Skipped != "":
-		return health.Problem{
-			Code:     health.BackupIncomplete,
-			Severity: health.Warning,
-			Message:  "scheduled backups omit its data: " + p.Skipped,
-			Hint: "move the data to a directory volume; or back it up by other means, and annotate the claim with " +
-				wellknown.Backup + "=" + wellknown.BackupExclude,
-		}, true
-	case p.Failure != Failure{}:
+	case p.Omission() != Failure{}:
 		return health.Problem{
 			Code:     health.BackupIncomplete,
 			Severity: health.Error,
-			Message:  fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Failure.Message),
-			Hint:     p.Failure.Hint,
+			Message:  fmt.Sprintf("the last backup lacks it (%s): %s", lastGood(p.Time), p.Omission().Message),
+			Hint:     p.Omission().Hint,
 		}, true
 	case !p.Waiting.IsZero() && lastRun.After(schedule.Next(p.Waiting.Local()).Add(catchUpTime)):
 		severity := health.Error
@@ -213,7 +205,7 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 	}
 	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
 	for _, p := range status.Parts {
-		if strings.HasPrefix(p.Name, "/") && (p.Mode != "" || !p.isGap()) { // The part is a path of the host.
+		if strings.HasPrefix(p.Name, "/") { // The part is a path of the host.
 			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: cmp.Or(p.Mode, wellknown.BackupLive), Last: p.Time})
 		}
 	}

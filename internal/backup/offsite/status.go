@@ -71,10 +71,16 @@ type Part struct {
 	FullRead int64 `json:"fullRead,omitempty"`
 	// Waiting is since when states have been stored without a new attempt at the part, or zero.
 	Waiting time.Time `json:"waiting,omitzero"`
-	// Undecided is set for a hostPath volume that is neither included nor excluded. It is the annotation that would decide.
-	Undecided string `json:"undecided,omitempty"`
-	// Gap is set for a path of the host that backups omit. 0.5.0 set only Undecided.
+	// Gap is set for a path that backups omit until the operator makes a choice. Failure then describes that choice.
 	Gap coverage.GapKind `json:"gap,omitempty"`
+}
+
+// Omission returns why the last backup is incomplete because of the part, or the zero value.
+func (p Part) Omission() Failure {
+	if p.Skipped != "" {
+		return Failure{Message: p.Skipped, Hint: coverage.ClaimHint()}
+	}
+	return p.Failure
 }
 
 // A Task is the status of work that only some runs do: the check of the repository, or the retention.

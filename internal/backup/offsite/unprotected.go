@@ -1,24 +1,26 @@
 package offsite
 
 import (
+	"cmp"
 	"maps"
 	"path/filepath"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// Copies has the times at which commands have last copied claims to files, by UID.
-type Copies map[types.UID]time.Time
+// Copies has the times at which commands have last copied volumes to files, by a claim's UID or a host directory's path.
+type Copies map[string]time.Time
 
 func copiesFile(in *instance.Instance) string { return filepath.Join(in.BackupsDir(), "copies.json") }
 
@@ -31,18 +33,30 @@ func LoadCopies(in *instance.Instance) Copies {
 	return copies
 }
 
-// RecordCopies notes that a backup or an export has copied claims. It ignores failures, which cost only
+// RecordCopies notes that a backup or an export has copied volumes. It ignores failures, which cost only
 // a needless warning.
-func RecordCopies(in *instance.Instance, claims []types.UID, now time.Time) {
-	if len(claims) == 0 {
+func RecordCopies(in *instance.Instance, volumes []*claimdata.Volume, now time.Time) {
+	if len(volumes) == 0 {
 		return
 	}
 	copies := LoadCopies(in)
-	maps.DeleteFunc(copies, func(_ types.UID, at time.Time) bool { return now.Sub(at).Abs() > Week })
-	for _, uid := range claims {
-		copies[uid] = now
+	// A host directory stays on record, because it stays included once it has a backup.
+	maps.DeleteFunc(copies, func(key string, at time.Time) bool { return !filepath.IsAbs(key) && now.Sub(at).Abs() > Week })
+	for _, v := range volumes {
+		copies[cmp.Or(string(v.ClaimUID), v.Claim)] = now
 	}
 	_ = save(copiesFile(in), copies)
+}
+
+// BackedUpDirectories returns the host directories that a backup file or the last run to a repository has.
+func BackedUpDirectories(in *instance.Instance, repository string) sets.Set[string] {
+	dirs := sets.KeySet(LoadCopies(in))
+	for _, p := range LoadStatus(in, repository).Parts {
+		if !p.Time.IsZero() {
+			dirs.Insert(p.Name)
+		}
+	}
+	return dirs
 }
 
 // needsBackup reports whether a claim has data that is meant to last.
@@ -53,27 +67,42 @@ func needsBackup(claim *v1.PersistentVolumeClaim) bool {
 
 func nameOf(claim *v1.PersistentVolumeClaim) string { return claim.Namespace + "/" + claim.Name }
 
-// Unprotected returns the warning of a node without scheduled backups, whose claims have had data for a
-// day and have not been copied for a week. copies is called only if there is a claim of that age.
-func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetrics, copies func() Copies, now time.Time) []health.Problem {
+// Data is what the pods of a node have stored.
+type Data struct {
+	Claims []*v1.PersistentVolumeClaim
+	Usage  []v1alpha1.VolumeMetrics
+	// Directories are the host directories that pods have used for a day.
+	Directories []string
+	// HasOwnData reports whether one of them has files that no claim has. It is called only for those without a recent copy.
+	HasOwnData func(dir string) bool
+}
+
+// Unprotected returns the warning of a node without scheduled backups, whose volumes have had data for a
+// day and have not been copied for a week. copies is called only if there is a volume of that age.
+func Unprotected(data Data, copies func() Copies, now time.Time) []health.Problem {
 	const emptyDirectory = 4096 // bytes
-	candidates := slices.DeleteFunc(slices.Clone(claims), func(claim *v1.PersistentVolumeClaim) bool {
-		isEmpty := slices.ContainsFunc(usage, func(m v1alpha1.VolumeMetrics) bool {
+	candidates := slices.DeleteFunc(slices.Clone(data.Claims), func(claim *v1.PersistentVolumeClaim) bool {
+		isEmpty := slices.ContainsFunc(data.Usage, func(m v1alpha1.VolumeMetrics) bool {
 			isOfClaim := m.Namespace == claim.Namespace && m.Name == claim.Name
 			return isOfClaim && m.UsedBytes != nil && *m.UsedBytes <= emptyDirectory
 		})
 		isNew := now.Sub(claim.CreationTimestamp.Time) < Day
 		return !needsBackup(claim) || isEmpty || isNew
 	})
-	if len(candidates) == 0 {
+	if len(candidates)+len(data.Directories) == 0 {
 		return nil
 	}
 
 	copied := copies()
 	var names []string
 	for _, claim := range candidates {
-		if now.Sub(copied[claim.UID]).Abs() > Week {
+		if now.Sub(copied[string(claim.UID)]).Abs() > Week {
 			names = append(names, nameOf(claim))
+		}
+	}
+	for _, dir := range data.Directories {
+		if now.Sub(copied[dir]).Abs() > Week && data.HasOwnData(dir) {
+			names = append(names, dir)
 		}
 	}
 	if len(names) == 0 {
@@ -84,8 +113,9 @@ func Unprotected(claims []*v1.PersistentVolumeClaim, usage []v1alpha1.VolumeMetr
 		Code:     health.NoBackup,
 		Severity: health.Warning,
 		Object:   health.Object{Kind: "Host"},
-		Message:  "these claims have had no backup for a week: " + brief.List(names, ", "),
+		Message:  "these volumes have had no backup for a week: " + brief.List(names, ", "),
 		Hint: `set backups.repository in the node's configuration, or run "holdfast backup --volumes DIR" with a directory on another disk; ` +
-			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
+			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude + " or a pod's template with " +
+			wellknown.BackupVolumePrefix + "VOLUME: " + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
 	}}
 }

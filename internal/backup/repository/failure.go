@@ -49,7 +49,8 @@ func FailureOf(err error, in *instance.Instance) offsite.Failure {
 	case errors.Is(err, restic.ErrLocked):
 		f.Hint = "wait for that process; the node removes a lock once it has seen no renewal for 30 minutes"
 	case errors.Is(err, claimdata.ErrNoSpace):
-		f.Hint = "free some space; or annotate the claim with holdfast.dev/backup=frozen, which needs none, but freezes its pods until its changes are uploaded"
+		f.Hint = "free some space; or annotate the claim with holdfast.dev/backup=frozen (for a hostPath volume, the pod with backup.holdfast.dev/VOLUME: frozen), " +
+			"which needs none, but freezes its pods until its changes are uploaded"
 	}
 	return f
 }

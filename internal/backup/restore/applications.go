@@ -23,20 +23,16 @@ import (
 )
 
 // VolumesOfApplication returns the claims and host directories of an application of a running node.
-func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) ([]string, error) {
+func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) (none coverage.ApplicationData, _ error) {
 	apps, err := nodeaccess.ListApplications(ctx, in)
 	if err != nil {
-		return nil, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
+		return none, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
 	}
 	i := slices.IndexFunc(apps, func(app control.Application) bool { return app.Name == name })
 	if i < 0 {
-		return nil, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
+		return none, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
 	}
-	volumes := coverage.OfApplication(apps[i], apps)
-	if len(volumes) == 0 {
-		return nil, fmt.Errorf("application %s has neither claims nor host directories of its own", name)
-	}
-	return volumes, nil
+	return coverage.OfApplication(apps[i], apps), nil
 }
 
 // fillApplications fills claims of a running node. Where possible, it writes the new data first, and stops

@@ -99,14 +99,11 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 		}
 	}
 	for _, p := range backup.Parts {
-		if source.remote == nil || !p.IsHostPath() {
-			continue
-		}
-		f.hostDirs = append(f.hostDirs, p.Volume)
-		if slices.Contains(claims, p.Name) {
+		if source.remote != nil && p.IsHostPath() && slices.Contains(claims, p.Name) {
 			f.claims = append(f.claims, fillingClaim{name: p.Name, data: backup.Target(p.Volume)})
 		}
 	}
+	f.hostDirs = backup.HostDirectories()
 	for _, name := range c.Exclude {
 		if filepath.IsAbs(name) {
 			f.hostDirs = append(f.hostDirs, claimdata.HostDirectory(name))
@@ -145,7 +142,7 @@ func errNotInBackup(index archive.Index, claim string) error {
 		}
 	}
 	if filepath.IsAbs(claim) && len(index.Parts) == 0 {
-		return fmt.Errorf("the backup lacks directory %s; only scheduled backups have host directories", claim)
+		return fmt.Errorf(`the backup lacks directory %s; "holdfast backup-file verify FILE" shows the volumes of a backup file`, claim)
 	}
 	if filepath.IsAbs(claim) {
 		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
@@ -294,13 +291,13 @@ func (f filling) applyImport(ctx context.Context, a nodeaccess.Access, plan *cla
 	return markClaimsFinished(a.Node.Root, plan)
 }
 
-// warnOfExclusions names the paths that an import replaces, although no scheduled backup has them.
+// warnOfExclusions names the paths that an import replaces, although no backup has them.
 func (f filling) warnOfExclusions(ctx context.Context, a nodeaccess.Access, plan *claimdata.Plan) error {
 	objects, err := a.Objects(ctx)
 	if err != nil {
 		return err
 	}
-	present := a.CoverageOf(objects, nil)
+	present := a.CoverageOf(objects, coverage.HostUsage{}, nil)
 	for _, c := range plan.Changes {
 		if excluded := present.Protect(c.Target).Excluded; c.Action == claimdata.Replace && len(excluded) > 0 {
 			f.Progress.Step(fmt.Sprintf("Warning: %s: an import replaces the whole volume, including what scheduled backups exclude: %s",
@@ -392,15 +389,15 @@ func bind(ctx context.Context, a nodeaccess.Access, session *claimdata.Session, 
 	return nil
 }
 
-// presentCoverage returns the coverage whose exclusions apply to a restore. Exclusions apply only to scheduled
-// backups, so it is empty for an archive, which has all of a volume.
+// presentCoverage returns the coverage whose exclusions apply to a restore. It is empty for an import, which
+// replaces all of a volume.
 func (f filling) presentCoverage(ctx context.Context, a nodeaccess.Access, objects claimdata.Objects) coverage.Coverage {
-	if _, isScheduled := f.source.(*remoteSource); !isScheduled {
+	if !f.isRestore {
 		return coverage.Coverage{}
 	}
 	usage, err := a.HostUsage(ctx, coverage.HostUsage{})
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: cannot read the present exclusions of host directories; using those of the backup: %v", err))
 	}
-	return a.CoverageOf(objects, usage.Volumes)
+	return a.CoverageOf(objects, usage, nil)
 }

@@ -26,7 +26,7 @@ func TestClaimIsRestoredAndUndone(t *testing.T) {
 		claims, err := VolumesOfApplication(t.Context(), h.Instance, "shop")
 		testkit.Must(t, err)
 
-		testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, DryRun: true}, claims...))
+		testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, DryRun: true}, claims.Own...))
 		h.steps.Want("would be stopped meanwhile: shop")
 		h.WantNote(present, db, media)
 		h.wantCalls()
@@ -41,7 +41,7 @@ func TestClaimIsRestoredAndUndone(t *testing.T) {
 			}
 			return nil
 		})
-		testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, UndoCommand: "undo"}, claims...))
+		testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, UndoCommand: "undo"}, claims.Own...))
 		h.WantNote(saved, media)
 		h.WantNote(present, db)
 		h.wantCalls("stop shop", "start shop")

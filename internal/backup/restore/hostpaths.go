@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-// The restore of a node treats the host directories of a scheduled backup like claims, with one difference: a
+// The restore of a node treats the host directories of a backup like claims, with one difference: a
 // host directory that cannot be replaced, or only by erasing data, is left unchanged and reported. On another host,
 // the same path may have another purpose.
 
@@ -42,6 +42,29 @@ func (r *restoration) hostPaths() []archive.Part {
 	})
 	slices.SortFunc(parts, func(a, b archive.Part) int { return strings.Compare(a.Name, b.Name) })
 	return parts
+}
+
+// leaveHostPathsOfFile excludes the host directories of a backup file that are to stay unchanged. The others are
+// planned along with the claims, because a file is read in its own order.
+func (r *restoration) leaveHostPathsOfFile(ctx context.Context, session *claimdata.Session) {
+	conflict := claimdata.Reject
+	if r.Conflict == claimdata.Overwrite {
+		conflict = claimdata.Overwrite
+	}
+	dirs := slices.DeleteFunc(r.backup.HostDirectories(), func(v *claimdata.Volume) bool { return r.remote != nil || slices.Contains(r.Exclude, v.Claim) })
+	for _, v := range dirs {
+		_, err := r.planHostPath(ctx, session, v, conflict)
+		if errors.Is(err, claimdata.ErrHasData) {
+			err = errHasFiles
+		}
+		if err != nil {
+			r.done.LeftHostPaths = append(r.done.LeftHostPaths, leftHostPath(archive.Part{Name: v.Claim, Volume: v}, err))
+			r.Exclude = append(slices.Clone(r.Exclude), v.Claim)
+		}
+	}
+	for _, v := range dirs {
+		session.AddHostDirectory(v)
+	}
 }
 
 // excludedHostPaths returns the host directories that the operator has left out.

@@ -1,12 +1,18 @@
 package restore
 
 import (
+	"context"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/test/harness/backuphost"
@@ -33,9 +39,18 @@ func wantLeft(t *testing.T, done Restored, dir string, cause error) {
 }
 
 func TestNodeRestoresHostDirectories(t *testing.T) {
-	h := newHostWithDirectories(t, "site", "site/db")
+	t.Parallel()
+	for name, backUp := range map[string]func(*host){"file": (*host).backUpToFile, "repository": (*host).backUpToRepository} {
+		t.Run(name, func(t *testing.T) { testNodeRestoresHostDirectories(t, backUp) })
+	}
+}
+
+func testNodeRestoresHostDirectories(t *testing.T, backUp func(*host)) {
+	h := newHostWithDirectories(t, "site")
 	outer, inner := h.Disk+"/site", h.Disk+"/site/db"
-	h.backUpToRepository()
+	h.WriteNote(saved, inner)
+	h.AddWorkload("db", inner, "")
+	backUp(h)
 	h.Stop()
 
 	t.Log("they are missing")
@@ -130,4 +145,69 @@ func TestHostDirectoryOfARunningNode(t *testing.T) {
 	h.WantNote(present, inner, logs)
 	h.steps.Want(uploads + " of application writer is inside it")
 	h.wantCalls("stop writer", "restart reader", "start writer")
+}
+
+func TestBackupFileHasTheCoverageOfARun(t *testing.T) {
+	h := newHost(t)
+	site, films, cache := h.Disk+"/site", h.Disk+"/films", h.Disk+"/site/cache"
+	h.WriteNote(saved, site, films, cache)
+	testkit.WriteFile(t, films+"/film", "")
+	testkit.Must(t, os.Truncate(films+"/film", coverage.MaxUnaskedBytes))
+	h.AddWorkload("site", site, "")
+	h.AddWorkload("films", films, "")
+	h.AddWorkload("cache", cache, "exclude")
+	h.Annotate(media, wellknown.Backup, wellknown.BackupExclude)
+	h.AddCSIClaim("shop/csi", "")
+
+	file := h.BackupDisk + "/node.backup"
+	backUp := func(selection archive.Selection, wantMissing ...string) archive.Index {
+		t.Helper()
+		done, err := backupfile.Create(t.Context(), backupfile.Config{Instance: h.Instance, File: file, Volumes: true, Claims: selection, Progress: h.steps})
+		testkit.Must(t, err)
+		var missing []string
+		for _, o := range done.Missing() {
+			missing = append(missing, o.Claim)
+		}
+		if !slices.Equal(missing, wantMissing) || done.Former != "" {
+			t.Errorf("got %q as missing and the former file %q, want %q and none", missing, done.Former, wantMissing)
+		}
+		index, err := archive.Verify(t.Context(), archive.Source{File: file}, h.steps)
+		testkit.Must(t, err)
+		return index
+	}
+	if index := backUp(archive.Selection{}, films, "shop/csi"); !index.Has(db) || !index.Has(site) || len(index.Volumes) != 2 {
+		t.Errorf("got the volumes %v, want %s and %s", index.Volumes, db, site)
+	}
+	backUp(archive.Selection{Except: []string{films, "shop/csi"}})
+
+	h.source = archive.Source{File: file}
+	h.WriteNote(present, site, cache)
+	testkit.Must(t, h.overwrite(site))
+	h.WantNote(saved, site)
+	h.WantNote(present, cache)
+
+	t.Log("a directory that has a backup stays included")
+	backUp(archive.Selection{Only: []string{db, site, films}})
+	if index := backUp(archive.Selection{}, "shop/csi"); !index.Has(films) {
+		t.Errorf("got the volumes %v, want %s among them", index.Volumes, films)
+	}
+}
+
+func TestRestoreErasesForSpaceOnlyOnRequest(t *testing.T) {
+	h := newHostWithDirectories(t)
+	disk := h.Disk + "/small"
+	disktest.Tmpfs(t, disk)
+	dir := h.AddHostDirectory("small/site", saved)
+	h.backUpToRepository()
+	h.WriteNote(present, dir)
+	disktest.Fill(t, disk+"/filler")
+	h.LeaveFree(disk, 1<<20)
+
+	if err := h.overwrite(dir); !errors.Is(err, ErrMustErase) {
+		t.Errorf("got %v, want %v", err, ErrMustErase)
+	}
+	h.WantNote(present, dir)
+	accept := func(context.Context, []string) error { return nil }
+	testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, Confirm: accept}, dir))
+	h.WantNote(saved, dir)
 }

@@ -344,6 +344,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
 		}
 	}
+	r.leaveHostPathsOfFile(ctx, session)
 	claims := archive.Selection{Except: r.Exclude}
 	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial, Unchanged: r.excludedHostPaths()}
 	r.selectOverwrittenHostPaths(ctx, session)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -39,13 +40,20 @@ func excludeHint(refused *claimdata.RefusedError) shellword.Remedy {
 	return shellword.Remedyf("Nothing was changed. To restore the rest, add %s", flags)
 }
 
-// A Confirm returns an error unless the operator accepts that data is erased. A nil Confirm accepts that.
-// A dry run calls it too, with what the restore would erase.
+// A Confirm returns an error unless the operator accepts that data is erased. A dry run calls it too, with what the
+// restore would erase. A nil Confirm stands for a command that has no operator to ask. It accepts all but the erasure
+// of a volume's present data for want of space, which the operator could not foresee.
 type Confirm func(ctx context.Context, erasures []string) error
+
+// ErrMustErase is matched by the error of a restore that has no space to keep the present data, and no operator to ask.
+var ErrMustErase = errors.New("no data was changed: free some space, or give --yes to erase the present data")
 
 func (confirm Confirm) ask(ctx context.Context, plan *claimdata.Plan) error {
 	if erasures := plan.Erasures(); confirm != nil && len(erasures) > 0 {
 		return confirm(ctx, erasures)
+	}
+	if names := plan.ErasedForSpace(); len(names) > 0 {
+		return fmt.Errorf("the disk is too full to keep the present data of %s in the trash; %w", strings.Join(names, ", "), ErrMustErase)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -34,6 +35,8 @@ type outcome struct {
 	// omitted is what the restic snapshot lacks.
 	omitted []claimdata.Omission
 	failure offsite.Failure
+	// gap is set if the part waits for the operator's choice, which failure describes.
+	gap coverage.GapKind
 	// skipped is the reason why no run can store the part.
 	skipped string
 	// fullRead is as in [offsite.Part].
@@ -107,7 +110,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	}
 
 	objects := c.state.Objects
-	covered := c.CoverageOf(objects, c.state.Host.Volumes)
+	covered := c.coverageOf(objects, c.state.Host, c.content)
 	for _, t := range covered.Targets {
 		if err := c.addVolume(ctx, t); err != nil {
 			return err
@@ -115,28 +118,26 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 	}
 	c.addImages(ctx)
 
-	_, others := objects.List()
-	c.omit(slices.Concat(others, c.Gate.Unbound(ctx, objects))...)
-	for _, o := range others {
-		if claim := objects.Claim(o.Claim); claim != nil {
-			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(claim.UID), Skipped: o.Reason})
+	c.omit(slices.Concat(covered.Omitted, c.Gate.Unbound(ctx, objects))...)
+	for _, o := range covered.Omitted {
+		if o.Missing {
+			c.parts = append(c.parts, offsite.Part{Name: o.Claim, UID: string(objects.Claim(o.Claim).UID), Skipped: o.Reason})
 		}
 	}
 	named := sets.New[string]()
 	for _, v := range c.state.Host.Unmet(c.Settings.Backups.HostPaths) {
 		// A path that no backup has had is left out, so that a user's template does not change the backup.
-		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup && !named.Has(v.Path) {
+		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup && !named.Has(v.Path) && !c.state.Index.Has(v.Path) {
 			named.Insert(v.Path)
 			c.omit(v.Omission())
 		}
 	}
-	for _, gap := range covered.Gaps {
-		if gap.IsMissing && !named.Has(gap.Path) {
-			c.omit(gap.Omission(true))
-		}
-	}
 	for _, gap := range slices.Concat(covered.Gaps, covered.DiskGaps(c.state.Index.Omitted)) {
+		c.omit(gap.Omission())
 		c.parts = append(c.parts, offsite.PartOfGap(gap))
+	}
+	for _, path := range covered.Needless {
+		c.parts = append(c.parts, offsite.Part{Name: path, Mode: wellknown.BackupExclude})
 	}
 	return nil
 }
@@ -180,6 +181,7 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 	for _, o := range c.outcomes {
 		if o.Name == name && (uid == "" || o.Identity == uid) {
 			status.Failure = o.failure
+			status.Gap = o.gap
 			status.Skipped = o.skipped
 			status.FullRead = o.fullRead
 			return status, &o
@@ -189,6 +191,9 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 	status.Waiting = time.Now()
 	for _, p := range c.previous {
 		if p.Name == name && p.UID == uid {
+			if p.Gap == coverage.Large {
+				status.Gap = p.Gap
+			}
 			status.Failure = p.Failure
 			status.Skipped = p.Skipped
 			status.FullRead = p.FullRead
@@ -208,12 +213,15 @@ func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 	}
 	status, o := c.statusOf(t.Claim, string(t.ClaimUID))
 	status.Mode = t.Mode
+	if status.Gap != "" {
+		status.Mode = offsite.ModeNone
+	}
 	run, _, hasBackup := c.content.LastWith(c.Node.ID, status.Name, status.UID)
 	switch {
 	case o != nil && o.ResticSnapshot != "":
 		c.add(status, *o)
 	case status.Skipped != "":
-		c.add(status, outcome{omitted: []claimdata.Omission{{Claim: t.Claim, Reason: status.Skipped}}})
+		c.add(status, outcome{omitted: []claimdata.Omission{{Claim: t.Claim, Reason: status.Skipped, Missing: true}}})
 	case hasBackup:
 		earlier, err := c.earlierOutcome(ctx, run, t.Claim)
 		if err != nil {

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
@@ -21,9 +24,7 @@ import (
 func (h host) addTemplate(name, mode string) (dir string) {
 	dir = h.Disk + "/" + name
 	h.WriteNote("first", dir)
-	h.Put("deployments/web/"+name, json.RawMessage(fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment",
-		"metadata": {"namespace": "web", "name": %q}, "spec": {"template": {"metadata": {"annotations": {"backup.holdfast.dev/v": %q}},
-		"spec": {"volumes": [{"name": "v", "hostPath": {"path": %q}}]}}}}`, name, mode, dir)))
+	h.AddWorkload(name, dir, mode)
 	return dir
 }
 
@@ -56,7 +57,7 @@ func TestOnlyTheOwnersTemplatesCountInARestrictedNamespace(t *testing.T) {
 	h.wantBackedUp("first", former)
 
 	h.restrict()
-	private := h.addTemplate("private", "live")
+	private, unannotated := h.addTemplate("private", "live"), h.addTemplate("unannotated", "")
 	// A user has changed the annotations of the owner's workload and static pod.
 	declared, static := h.addTemplate("declared", "tyop"), h.addTemplate("static", "exclude")
 	h.SetApplications(control.Application{Name: "site", HostVolumes: []hostvolume.Volume{{Path: declared, Name: "v", Mode: "live"}}})
@@ -66,7 +67,7 @@ func TestOnlyTheOwnersTemplatesCountInARestrictedNamespace(t *testing.T) {
 		steps := &backuphost.Steps{T: t}
 		h.mustRun(Config{Progress: steps})
 		h.wantBackedUp("first", declared, static)
-		h.wantBackedUp("", private, former)
+		h.wantBackedUp("", private, unannotated, former)
 		steps.Want("Warning: Deployment web/former")
 		if got := h.omittedPaths(); state == "running" && !slices.Equal(got, []string{former}) {
 			t.Errorf("the backup names %q as omitted, want only %s", got, former)
@@ -113,4 +114,80 @@ func TestLinkThatAppearsDuringABackupIsNotFollowed(t *testing.T) {
 	}}})
 	h.wantFailure(h.part(dir).Failure, "not a directory")
 	h.wantBackedUp("", dir)
+}
+
+// omissions returns the names of the parts that make the last backup incomplete.
+func (h host) omissions() (names []string) {
+	for _, p := range h.Status().Parts {
+		if p.Omission() != (offsite.Failure{}) {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+func (h host) wantOmissions(want ...string) {
+	h.T.Helper()
+	if got := h.omissions(); !slices.Equal(got, want) {
+		h.T.Errorf("the backup is incomplete because of %q, want %q", got, want)
+	}
+}
+
+func TestMediaLibraryWaitsForAChoice(t *testing.T) {
+	h := newHost(t)
+	config, films := h.addTemplate("config", ""), h.addTemplate("films", "")
+	// The film is sparse, and the later runs exclude it, so that no test reads 10 GiB.
+	testkit.WriteFile(t, films+"/big/film", "")
+	testkit.Must(t, os.Truncate(films+"/big/film", coverage.MaxUnaskedBytes))
+	h.backUp()
+	h.wantBackedUp("first", db, config)
+	h.wantBackedUp("", films)
+	h.wantOmissions(films)
+	for _, want := range []string{"Deployment web/films", "backup.holdfast.dev/v: live", "backup.holdfast.dev/v: exclude"} {
+		if hint := h.part(films).Failure.Hint; !strings.Contains(string(hint), want) {
+			t.Errorf("the remedy %q does not have %q", hint, want)
+		}
+	}
+
+	h.AddWorkload("films", films, "exclude")
+	h.backUp()
+	h.wantOmissions()
+
+	h.AddWorkload("films", films, "")
+	h.AddWorkload("player", films+"/big", "exclude")
+	h.backUp()
+	h.wantBackedUp("first", films)
+	h.wantOmissions()
+
+	t.Log("a directory that is gone keeps its backup")
+	testkit.Must(t, os.RemoveAll(config))
+	h.backUp()
+	h.wantBackedUp("first", config)
+	h.wantOmissions(config)
+}
+
+func TestCSIClaimMustBeExcluded(t *testing.T) {
+	h := newHost(t)
+	driver := h.addTemplate("driver", "")
+	h.AddCSIClaim(media, "")
+	h.backUp()
+	h.wantBackedUp("first", db, driver)
+	h.wantOmissions(media)
+
+	h.AddCSIClaim(media, "exclude")
+	h.backUp()
+	h.wantOmissions()
+}
+
+func TestStoppedNodeHasTheDirectoriesOfItsManifests(t *testing.T) {
+	h := newHost(t)
+	stopped, static := h.Disk+"/stopped", h.Disk+"/static"
+	h.WriteNote("first", stopped, static)
+	h.SetApplications(control.Application{Name: "site", Stopped: true, HostVolumes: []hostvolume.Volume{{Path: stopped, Name: "v"}}})
+	h.SetStaticHostVolumes(hostvolume.Volume{Path: static, Name: "v"})
+	h.backUp()
+	h.Stop()
+	h.WriteNote("second", stopped, static)
+	h.mustRun(Config{})
+	h.wantBackedUp("second", stopped, static)
 }

@@ -41,7 +41,7 @@ func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) 
 	}
 	// A full disk must not fail a backup to another disk.
 	if err := u.SaveHostPaths(u.store.Host); err != nil {
-		u.Progress.Step(fmt.Sprintf("Warning: cannot record the annotations of host directories: %v", err))
+		u.Progress.Step(fmt.Sprintf("Warning: cannot record the host directories: %v", err))
 	}
 	u.samples = nil
 
@@ -99,7 +99,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 	objects := nodestate.ObjectsOf(u.store)
 	u.session.SetObjects(objects)
 
-	targets := u.CoverageOf(objects, u.store.Host.Volumes).Targets
+	targets := u.coverageOf(objects, u.store.Host, u.catalog.Load()).Targets
 	overflow := crowdedOut(targets)
 	var all, readable []*claimdata.Volume
 	for _, t := range targets {
@@ -113,9 +113,13 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		o := &outcome{Part: partOf(t)}
 		var err error
 		o.omitted, err = u.survey(ctx, t)
+		gap, mustWait := t.SizeGap()
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
+		case err == nil && mustWait:
+			o.gap = gap.Kind
+			o.failure = offsite.PartOfGap(gap).Failure
 		case err == nil:
 			u.modes[t.Claim] = t.Mode
 			u.outcomes[t.Claim] = o
@@ -125,6 +129,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 			o.skipped = err.Error()
 		default:
 			o.failure = repository.FailureOf(err, u.Node)
+			o.failure.Hint = cmp.Or(o.failure.Hint, t.ExclusionHint())
 		}
 		batches <- batch{outcomes: []outcome{*o}}
 	}
@@ -149,6 +154,15 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		}
 	}
 	return nil
+}
+
+// coverageOf returns what a run to a repository with that content covers.
+func (u *job) coverageOf(objects claimdata.Objects, usage coverage.HostUsage, content *catalog.Catalog) coverage.Coverage {
+	copies := offsite.LoadCopies(u.Node)
+	return u.CoverageOf(objects, usage, func(dir string) bool {
+		_, _, isInRepository := content.LastWith(u.Node.ID, dir, "")
+		return isInRepository || !copies[dir].IsZero()
+	})
 }
 
 func partOf(t coverage.Target) archive.Part {
@@ -191,7 +205,7 @@ func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) 
 			u.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so only the volumes of each pod are of one instant: %v", err))
 		}
 		for _, app := range apps {
-			own := coverage.OfApplication(app, apps)
+			own := coverage.OfApplication(app, apps).Own
 			related = append(related, own)
 			for _, name := range own {
 				if o := u.outcomes[name]; o != nil {

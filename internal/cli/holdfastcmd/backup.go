@@ -28,11 +28,11 @@ const standardStream = "-"
 type claimFlags struct{ only, except []string }
 
 func (f *claimFlags) selection() (archive.Selection, error) {
-	only, err := claimKeys(f.only)
+	only, err := volumeKeys(f.only)
 	if err != nil {
 		return archive.Selection{}, fmt.Errorf("--claim: %w", err)
 	}
-	except, err := claimKeys(f.except)
+	except, err := volumeKeys(f.except)
 	if err != nil {
 		return archive.Selection{}, fmt.Errorf("--exclude-claim: %w", err)
 	}
@@ -57,20 +57,22 @@ func newBackup(g *global) *cobra.Command {
 		Use:   "backup [FILE | - | --now]",
 		Short: "Back the node up to its repository now, or to a file",
 		Long: `--now runs the scheduled backup to the node's repository, which the section
-"backups" of its configuration names. The exit code is 1 if anything could not
-be stored, or if the check of the repository fails. --repair reads the whole
-repository, drops its damaged data, and uploads again what the node still has.
+"backups" of its configuration names. The exit code is 1 if the backup omits data
+that you have not excluded, or if the check of the repository fails. --repair
+reads the whole repository, drops its damaged data, and uploads again what the
+node still has.
 
 Otherwise it writes the node's non-reproducible state to one archive: API
 objects, keys and certificates, manifests, settings and the node's identity. The
 node may be running or stopped. Images, containers and logs are not included.
 Whatever else is omitted is named, in the output and in the backup.
 
---volumes adds the data of the claims, each as of one instant. A btrfs subvolume
-is read from a snapshot. For any other volume, the claim's pods are frozen:
-briefly if the filesystem can make a reflink copy, and otherwise until the whole
-claim has been read. They are thawed even if the command is killed. If a claim
-cannot be read, the backup is written without it and the exit code is 1.
+--volumes adds the claims and host directories that a scheduled backup would
+have, each as of one instant. A btrfs subvolume is read from a snapshot. For any
+other volume, its pods are frozen: briefly if the filesystem can make a reflink
+copy, and otherwise until the whole volume has been read. They are thawed even if
+the command is killed. If the backup omits data that you have not excluded, it is
+still written, and the exit code is 1.
 
 If FILE contains data that is missing from the new backup, both backups are kept.
 The command adds the time to the name of one of them, and says which.
@@ -86,9 +88,9 @@ node's ID and the time. With "-", the backup is written to standard output.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, g, args) },
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.volumes, "volumes", false, "include the data of claims")
-	flags.StringArrayVar(&f.claims.only, "claim", nil, "include the data of only this claim, as [NAMESPACE/]NAME; can be repeated")
-	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "include the data of all claims but this one; can be repeated")
+	flags.BoolVar(&f.volumes, "volumes", false, "include the data of claims and host directories")
+	flags.StringArrayVar(&f.claims.only, "claim", nil, "include the data of only this claim, as [NAMESPACE/]NAME, or of this host directory; can be repeated")
+	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "include all data but that of this claim or host directory; can be repeated")
 	flags.BoolVar(&f.now, "now", false, "run the scheduled backup to the node's repository")
 	flags.BoolVar(&f.check, "check", false, "with --now, also check the repository, as the node does weekly")
 	flags.BoolVar(&f.repair, "repair", false, "with --now, first repair the repository, without changing any snapshot")
@@ -166,7 +168,9 @@ func openAsRoot(cmd *cobra.Command, g *global) (*instance.Instance, error) {
 
 func reportBackup(out *meter, done backupfile.Created) error {
 	for _, omission := range done.Omitted {
-		out.Step("Skipped: " + omission.String())
+		if !omission.Missing { // The error below names the others.
+			out.Step("Skipped: " + omission.String())
+		}
 	}
 	if done.KeyFile != "" {
 		out.Step("Restoring this backup needs the key file " + done.KeyFile + ", which is not in it: keep a copy elsewhere.")
@@ -179,9 +183,9 @@ func reportBackup(out *meter, done backupfile.Created) error {
 	if missing := done.Missing(); len(missing) > 0 {
 		var lines []string
 		for _, o := range missing {
-			lines = append(lines, fmt.Sprintf("claim %s: %s", o.Claim, cli.Visible(o.Reason)))
+			lines = append(lines, "it lacks "+cli.Visible(o.String()))
 		}
-		return fmt.Errorf("%s was written, but lacks the data of these claims:\n%s", written, strings.Join(lines, "\n"))
+		return fmt.Errorf("%s was written, but is incomplete:\n%s", written, strings.Join(lines, "\n"))
 	}
 	if done.File != "" {
 		info, err := os.Stat(done.File)

@@ -50,7 +50,7 @@ func newBackupFileVerify(f *backupFileFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Check the checksums of a backup, and show what it contains and omits",
-		Long: `Reads the whole backup and checks its checksums. It then shows the claims whose
+		Long: `Reads the whole backup and checks its checksums. It then shows the volumes whose
 data it contains, and all that it omits. -o json prints the backup's index.`,
 		Example: "  holdfast backup-file verify node.tar.zst\n  ssh far cat node.tar.zst | holdfast backup-file verify -",
 		Args:    cobra.ExactArgs(1),
@@ -104,7 +104,8 @@ func newBackupFileList(f *backupFileFlags) *cobra.Command {
 		Use:   "list FILE [DIR]",
 		Short: "List the files in a backup",
 		Long: `Lists the files in a backup, or those in its directory DIR. The files of a claim
-are in volumes/NAMESPACE/CLAIM. -o wide adds modes, sizes and times.`,
+are in volumes/NAMESPACE/CLAIM, and those of host directories below
+volumes/_host. -o wide adds modes, sizes and times.`,
 		Example: "  holdfast backup-file list node.tar.zst\n  holdfast backup-file list -o wide node.tar.zst volumes/shop/db",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {

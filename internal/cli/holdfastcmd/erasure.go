@@ -73,3 +73,6 @@ func askBeforeErasing(in io.Reader, out io.Writer) restore.Confirm {
 		return nil
 	}
 }
+
+// acceptErasures is the [restore.Confirm] of the flag --yes.
+func acceptErasures(context.Context, []string) error { return nil }

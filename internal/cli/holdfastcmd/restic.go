@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -78,7 +79,9 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 	status := done.Status
 	for _, omission := range done.Omitted {
 		// The failures follow below.
-		hasFailed := func(p offsite.Part) bool { return p.Name == omission.Claim && p.Failure != offsite.Failure{} }
+		hasFailed := func(p offsite.Part) bool {
+			return p.Name == cmp.Or(omission.Claim, omission.Path) && p.Omission() != offsite.Failure{}
+		}
 		if !slices.ContainsFunc(status.Parts, hasFailed) {
 			out.Step("Skipped: " + omission.String())
 		}
@@ -100,8 +103,8 @@ func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 
 	var failures []string
 	for _, p := range status.Parts {
-		if p.Failure != (offsite.Failure{}) {
-			failures = append(failures, "it lacks "+p.Name+": "+withHint(p.Failure))
+		if f := p.Omission(); f != (offsite.Failure{}) {
+			failures = append(failures, cli.Visible("it lacks "+p.Name+": "+withHint(f)))
 		}
 	}
 	if f := status.Check.Failure; f != (offsite.Failure{}) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -71,17 +73,18 @@ line of the output is the command that starts the node with its configuration.
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
 Paths that the backup has excluded are left unchanged. A host directory that
-contains files is replaced only with --overwrite, and only if those files fit in
-the trash.
+contains files is replaced only with --overwrite.
 
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
 swaps it, and starts them again, while all others serve. A claim that is missing
-is created. If the backup has only some of an application's volumes, the command
-names them first. If a volume has moved since, it also asks on a terminal.
+is created. --application leaves a host directory that another application
+writes unchanged, unless this application has annotated it for backup. If the
+backup has only some of an application's volumes, the command names them first.
+If a volume has moved since, it also asks on a terminal.
 
 Data that is replaced goes to the trash, and --undo brings it back. If there is
-no space to keep it, the command says so first, and asks on a terminal.
+no space to keep it, the command asks on a terminal, and otherwise needs --yes.
 
 --partial restores what is readable of a damaged repository, names the rest, and
 exits with 1. It replaces only data that can stay in the trash. With --undo, it
@@ -128,7 +131,7 @@ an empty store and applies the manifest directory to it.`,
 	flags.BoolVar(&f.keepVolumes, "keep-volumes", false, "keep the data that claims have, and restore only the other claims")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "check everything and show what would happen, but change nothing")
 	flags.BoolVar(&f.undo, "undo", false, "bring back the data that the last restore or import has replaced")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask before data is erased because the disk is too full, or only a part of an application is restored")
+	flags.BoolVar(&f.yes, "yes", false, "ask no question: erase the present data if the disk is too full to keep it, and restore even a part of an application")
 	flags.StringArrayVar(&f.claims.only, "claim", nil, "restore only the data of this claim, as [NAMESPACE/]NAME, or of this host directory; can be repeated")
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim or host directory; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
@@ -166,12 +169,15 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
-	if f.dryRun {
+	switch {
+	case f.dryRun:
 		f.confirm = func(context.Context, []string) error {
 			f.wouldErase = true
 			return nil
 		}
-	} else if !f.yes {
+	case f.yes:
+		f.confirm = acceptErasures
+	default:
 		f.askOperator(cmd, slices.Contains(args, standardStream))
 	}
 	if f.undo {
@@ -206,23 +212,18 @@ func (f *restoreFlags) askOperator(cmd *cobra.Command, inputIsData bool) {
 
 // selection returns the claims and host directories that the flags select.
 func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selection, err error) {
-	s.Only, err = volumeKeys(f.claims.only)
+	s, err = f.claims.selection()
 	if err != nil {
-		return s, fmt.Errorf("--claim: %w", err)
+		return s, err
 	}
-	s.Except, err = volumeKeys(f.claims.except)
-	if err != nil {
-		return s, fmt.Errorf("--exclude-claim: %w", err)
-	}
+	var foreign []string
 	if cmd.Flags().Changed("application") {
-		in, err := g.open()
-		if err != nil {
-			return s, err
-		}
-		s.Only, err = restore.VolumesOfApplication(cmd.Context(), in, f.application)
+		data, err := f.applicationData(cmd, g)
 		if err != nil {
 			return s, fmt.Errorf("--application: %w", err)
 		}
+		s.Only, foreign = data.Own, data.Foreign
+		s.Except = slices.DeleteFunc(s.Except, func(name string) bool { return data.Shared[name] != "" })
 	}
 	if len(s.Only) == 0 {
 		return s, nil
@@ -237,7 +238,28 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selec
 	if len(s.Only) == 0 {
 		return s, errors.New("--exclude-claim leaves nothing to restore")
 	}
+	s.Except = append(s.Except, foreign...)
 	return s, nil
+}
+
+// applicationData returns what --application selects, and names the directories that it leaves to other applications.
+func (f *restoreFlags) applicationData(cmd *cobra.Command, g *global) (data coverage.ApplicationData, _ error) {
+	in, err := g.open()
+	if err != nil {
+		return data, err
+	}
+	data, err = restore.VolumesOfApplication(cmd.Context(), in, f.application)
+	if err != nil {
+		return data, err
+	}
+	for _, dir := range slices.Sorted(maps.Keys(data.Shared)) {
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%s is left out, because application %s uses it too. To select it, use %s\n",
+			dir, data.Shared[dir], shellword.Line{}.Flag("--claim", dir))
+	}
+	if len(data.Own) == 0 {
+		return data, fmt.Errorf("application %s has neither claims nor host directories of its own", f.application)
+	}
+	return data, nil
 }
 
 // checkExclusion accepts one of the selected volumes, or an existing path inside a selected host directory.
@@ -355,21 +377,23 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 			out.Step("  To restore it later: " + f.repository.restoreCommand(in).Flag("--claim", claim).String())
 		}
 	}
-	for _, left := range done.LeftHostPaths {
-		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Name, left.Cause))
-		out.Step("  To restore it: " + f.repository.restoreCommand(in).Flag("--claim", left.Name).Flag("--overwrite").String())
-		out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part).String())
-	}
-	if f.dryRun {
-		out.Step(f.dryRunEnd())
-		return nil
-	}
 	var restoreCommand shellword.Line
 	switch {
 	case f.repository.isSet():
 		restoreCommand = f.repository.restoreCommand(in)
 	case source.File != "":
 		restoreCommand = in.RestoreCommand().Arg(source.File)
+	}
+	for _, left := range done.LeftHostPaths {
+		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Name, left.Cause))
+		out.Step("  To restore it: " + cmp.Or(restoreCommand, in.RestoreCommand().Arg("FILE")).Flag("--claim", left.Name).Flag("--overwrite").String())
+		if f.repository.isSet() {
+			out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part).String())
+		}
+	}
+	if f.dryRun {
+		out.Step(f.dryRunEnd())
+		return nil
 	}
 	f.printRestored(cli.Escape(cmd.OutOrStdout()), in, restoreCommand, done)
 	return nil

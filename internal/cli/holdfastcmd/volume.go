@@ -75,7 +75,7 @@ wait for the import.
 A claim that has data is left unchanged without --overwrite. Its old data is
 replaced only once the whole archive has been read, except on a raw device. It
 goes to the trash, and "holdfast restore --undo" brings it back. If there is no
-space to keep it, the command says so first, and asks on a terminal.`,
+space to keep it, the command asks on a terminal, and otherwise needs --yes.`,
 		Example: `  holdfast volume import db db.tar.gz
   restic dump latest db.tar | holdfast volume import --overwrite shop/db`,
 		Args: cobra.RangeArgs(1, 2),
@@ -109,6 +109,7 @@ space to keep it, the command says so first, and asks on a terminal.`,
 			ctx, stop := interruptible(cmd)
 			defer stop()
 			cfg := restore.ClaimConfig{Instance: in, Overwrite: overwrite, UndoCommand: undoClaimsCommand(in, []string{claim}).String(), Progress: progress}
+			cfg.Confirm = acceptErasures
 			if !yes {
 				cfg.Confirm = confirmation(cmd, cmd.ErrOrStderr(), readsStdin)
 			}
@@ -120,7 +121,7 @@ space to keep it, the command says so first, and asks on a terminal.`,
 		},
 	}
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace the data that the claim has, which goes to the trash")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before data is erased because the disk is too full")
+	cmd.Flags().BoolVar(&yes, "yes", false, "erase the present data without a question, if the disk is too full to keep it")
 	return cmd
 }
 

@@ -1,6 +1,7 @@
 package hostvolume
 
 import (
+	"fmt"
 	"maps"
 	"path"
 	"strings"
@@ -15,12 +16,13 @@ import (
 func List(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
 	writable := mountedWritable(spec)
 	for _, v := range spec.Volumes {
-		if v.HostPath == nil || !isPersistent(v.HostPath) {
-			continue
-		}
 		mode := annotations[wellknown.BackupVolumePrefix+v.Name]
-		if mode != "" || writable[v.Name] {
+		switch {
+		case v.HostPath != nil && isPersistent(v.HostPath) && (mode != "" || writable[v.Name]):
 			volumes = append(volumes, Volume{Path: path.Clean(v.HostPath.Path), Name: v.Name, Mode: mode})
+		case v.NFS != nil && !v.NFS.ReadOnly && writable[v.Name]:
+			// The API accepts any text in these fields.
+			volumes = append(volumes, Volume{Path: fmt.Sprintf("nfs://%.253s%.1024s", v.NFS.Server, v.NFS.Path), Name: v.Name, Mode: mode})
 		}
 	}
 	return volumes
@@ -55,13 +57,18 @@ func OfChart(chart, annotations map[string]string, spec corev1.PodSpec) []Volume
 	return volumes
 }
 
-// Writable returns the paths of those volumes of a pod or a template in which it can store data.
+// Writable returns the paths of those hostPath volumes of a pod or a template in which it can store data.
 func Writable(spec corev1.PodSpec) (paths []string) {
 	for _, v := range List(nil, spec) {
-		paths = append(paths, v.Path)
+		if !v.IsNFS() {
+			paths = append(paths, v.Path)
+		}
 	}
 	return paths
 }
+
+// IsNFS reports whether the volume is an NFS export that a pod mounts without a claim.
+func (v Volume) IsNFS() bool { return strings.HasPrefix(v.Path, "nfs://") }
 
 // ExcludedPaths returns the paths in Excluded.
 func (v Volume) ExcludedPaths() []string {

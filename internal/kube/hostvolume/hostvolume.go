@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
-// A Volume is a hostPath volume that survives a reboot.
+// A Volume is a hostPath volume that survives a reboot, or an NFS export, whose Path is then a URL.
 type Volume struct {
 	Path string `json:"path"`
 	Name string `json:"volume"` // in the pod

@@ -1,11 +1,11 @@
 package wellknown
 
 const (
-	// Backup is the annotation of a claim that says how scheduled backups treat it.
+	// Backup is the annotation of a claim that says how backups treat it.
 	Backup = "holdfast.dev/backup"
 	// BackupVolumePrefix and the name of a hostPath volume form the same annotation for a pod, or its HelmChart.
 	BackupVolumePrefix = "backup.holdfast.dev/"
-	// BackupExcludePaths is the annotation of a claim that lists the paths which scheduled backups omit.
+	// BackupExcludePaths is the annotation of a claim that lists the paths which backups omit.
 	BackupExcludePaths = "holdfast.dev/backup-exclude"
 
 	// BackupConsistent is the default value of Backup, for a claim that is read as of one instant.

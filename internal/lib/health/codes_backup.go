@@ -16,9 +16,9 @@ const (
 	BackupRetentionFailed Code = "BackupRetentionFailed"
 	// BackupNotIncremental means that each scheduled backup freezes a large volume's pods while it reads all of the volume, because the filesystem does not show which files have changed.
 	BackupNotIncremental Code = "BackupNotIncremental"
-	// NoBackup means that claims have contained data for a day, and have had no backup of any kind for a week.
+	// NoBackup means that claims or host directories have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
-	// HostPathNotBackedUp means that a pod can write to a directory of the host that scheduled backups omit, or a directory's backup annotation has no effect.
+	// HostPathNotBackedUp means that scheduled backups omit a path of the host until you include or exclude it, or a directory's backup annotation has no effect.
 	HostPathNotBackedUp Code = "HostPathNotBackedUp"
 	// VolumeHidden means that a VOLUME of a container's image hides a part of a claim, so the files there are erased with the container.
 	VolumeHidden Code = "VolumeHidden"

@@ -16,7 +16,7 @@ const (
 	VolumeFillsDisk Code = "VolumeFillsDisk"
 	// ClaimStartedEmpty means that a pod runs on a claim that started empty, although an earlier claim has its data or an import was meant to fill it.
 	ClaimStartedEmpty Code = "ClaimStartedEmpty"
-	// VolumeDiskMissing means that the disk of a hostPath, local or adopted volume is not mounted, or its pods use an earlier one.
+	// VolumeDiskMissing means that the disk of a hostPath, local or adopted volume is not mounted, or its pods use a directory that has been moved or replaced.
 	VolumeDiskMissing Code = "VolumeDiskMissing"
 	// ExportRecordDamaged means that the list of the volumes that were exported to a cluster cannot be read.
 	ExportRecordDamaged Code = "ExportRecordDamaged"

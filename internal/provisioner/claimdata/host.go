@@ -8,6 +8,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 // Host describes the paths of this host. It touches no path on a file server, which might not respond.
@@ -39,4 +40,13 @@ func (Host) MountPoint(path string) (point string, isDisk bool) {
 func storesData(m *mountinfo.Info) bool {
 	virtual := []string{"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "nsfs", "overlay", "squashfs", "cgroup", "cgroup2"}
 	return !slices.Contains(virtual, m.FSType)
+}
+
+// HasFiles reports whether a path is a directory that is not empty. A path on a file server counts as one.
+func (Host) HasFiles(path string) bool {
+	if remoteMountOf(resolveIfLocal(path)) != "" {
+		return true
+	}
+	empty, err := treetar.IsEmpty(treetar.Tree{Dir: path})
+	return err == nil && !empty
 }

@@ -85,6 +85,8 @@ type Change struct {
 	entry undolog.Entry
 	// erasure is the note that says why the present data will not stay in the trash, or "".
 	erasure string
+	// lacksSpace indicates that a full disk is the reason for the erasure.
+	lacksSpace bool
 	// evicts is the older data in the trash that is erased to make room.
 	evicts undolog.Entries
 	// trashErasures are the notes that say what is erased from the trash.
@@ -245,6 +247,16 @@ func (p *Plan) Erasures() (notes []string) {
 		}
 	}
 	return notes
+}
+
+// ErasedForSpace returns the volumes whose present data is erased because their disk is too full to keep it.
+func (p *Plan) ErasedForSpace() (claims []string) {
+	for _, c := range p.Changes {
+		if c.lacksSpace {
+			claims = append(claims, c.Volume.Claim)
+		}
+	}
+	return claims
 }
 
 // CanBeUndone reports whether the plan replaces data, and retains all of that data.

@@ -379,8 +379,10 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 		c.erasure = erased + "once the new data is complete, because the trashPeriod of its class is 0"
 	case p.sequential && written > d.free:
 		e.Period = 0
+		c.lacksSpace = true
 		c.erasure = erased + "once the new data is complete, because the disk has no room for the old and the new data of all claims"
 	case s.erasesEarly(*e, d, written):
+		c.lacksSpace = true
 		c.erasure = "its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full"
 	default:
 		return

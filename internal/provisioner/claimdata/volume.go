@@ -162,7 +162,7 @@ func (o Objects) List() (volumes []*Volume, omitted []Omission) {
 			reason := fmt.Sprintf("it has lost its PersistentVolume %.253s", claim.Spec.VolumeName)
 			omitted = append(omitted, Omission{Claim: key(claim), Reason: reason})
 		case err != nil:
-			omitted = append(omitted, Omission{Claim: key(claim), Reason: err.Error()})
+			omitted = append(omitted, Omission{Claim: key(claim), Reason: err.Error(), Missing: true})
 		default:
 			volumes = append(volumes, v)
 		}
@@ -217,7 +217,7 @@ func (o Objects) volumeOf(claim *corev1.PersistentVolumeClaim) (*Volume, error) 
 // describe returns the Volume of a bound claim, and determines its Kind.
 func describe(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (*Volume, error) {
 	if !onHost(pv) {
-		return nil, fmt.Errorf("PersistentVolume %s is neither local nor hostPath: use the tools of its storage", pv.Name)
+		return nil, fmt.Errorf("PersistentVolume %s is neither local nor hostPath, so only the tools of its storage can read it", pv.Name)
 	}
 	v := &Volume{
 		Claim:    key(claim),

@@ -22,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -203,6 +204,24 @@ func (h *Host) AddHostDirectory(name, note string) string {
 	h.WriteNote(note, dir)
 	h.Configure(func(c *nodeconfig.Config) { c.Backups.HostPaths = append(c.Backups.HostPaths, dir) })
 	return dir
+}
+
+// AddWorkload gives the running node a Deployment in namespace web that can write to a directory as its volume v.
+// mode is the value of that volume's annotation, or "".
+func (h *Host) AddWorkload(name, dir, mode string) {
+	h.T.Helper()
+	h.Put("deployments/web/"+name, json.RawMessage(fmt.Sprintf(`{"apiVersion": "apps/v1", "kind": "Deployment",
+		"metadata": {"namespace": "web", "name": %q}, "spec": {"template": {"metadata": {"annotations": {"backup.holdfast.dev/v": %q}},
+		"spec": {"volumes": [{"name": "v", "hostPath": {"path": %q}}], "containers": [{"volumeMounts": [{"name": "v"}]}]}}}}`, name, mode, dir)))
+}
+
+// AddCSIClaim gives the running node a claim that a CSI driver provides. mode is the value of its annotation for backups.
+func (h *Host) AddCSIClaim(key, mode string) {
+	h.T.Helper()
+	claim, pv := newClaim(key, "")
+	claim.Annotations = map[string]string{wellknown.Backup: mode}
+	pv.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: "example.com"}}
+	testkit.Must(h.T, putClaim(h.T.Context(), h.agent.store, claim, pv))
 }
 
 // Annotate replaces the annotations of a claim with a directory volume.

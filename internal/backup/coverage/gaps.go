@@ -1,0 +1,131 @@
+package coverage
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+)
+
+// MaxUnaskedBytes is the size up to which a new host directory is backed up without a choice of the operator.
+const MaxUnaskedBytes = 10 << 30
+
+// A GapKind says why a backup omits a path.
+type GapKind string
+
+// The kinds of gaps. Their values are in the status of scheduled backups.
+const (
+	// Large is a new host directory that exceeds MaxUnaskedBytes.
+	Large GapKind = "large"
+	// File is a hostPath volume that is a single file.
+	File GapKind = "file"
+	// Disk is a filesystem that is mounted inside a target.
+	Disk GapKind = "disk"
+	// NFS is an export that a pod mounts without a claim.
+	NFS GapKind = "nfs"
+)
+
+// A Gap is a path that a backup omits, although the operator has not excluded it. The backup is incomplete.
+type Gap struct {
+	Path   string
+	Kind   GapKind
+	Reason string
+	Hint   shellword.Remedy
+}
+
+// Omission describes the gap for the index of a backup.
+func (g Gap) Omission() claimdata.Omission {
+	if g.Kind == NFS {
+		return claimdata.Omission{Path: g.Path, Reason: g.Reason, Missing: true}
+	}
+	return claimdata.Omission{Claim: g.Path, Reason: g.Reason, Missing: true}
+}
+
+// ClaimHint is the remedy for a claim whose storage no backup can read.
+func ClaimHint() shellword.Remedy {
+	return "back it up by other means, and annotate the claim with " + wellknown.Backup + "=" + wellknown.BackupExclude +
+		"; or move the data to a directory volume"
+}
+
+// SizeGap returns a gap if a surveyed target must wait for the operator's choice. It goes by the apparent size,
+// because a backup reads holes too, and a share may report no allocated blocks.
+func (t Target) SizeGap() (Gap, bool) {
+	if !t.isNew || t.Length <= MaxUnaskedBytes {
+		return Gap{}, false
+	}
+	return Gap{
+		Path: t.Path, Kind: Large,
+		Reason: fmt.Sprintf("it has %sB, and a directory of more than %sB is backed up only if you choose that", units.Size(t.Length), units.Size(int64(MaxUnaskedBytes))),
+		Hint: shellword.Remedyf("give %[1]s the annotation %[2]s: live to back it up while its pods run, or %[2]s: exclude if it needs no backup; "+
+			"for a database, use %[2]s: consistent", t.user.template(), t.Annotation),
+	}, true
+}
+
+// ExclusionHint returns how to exclude a host directory about which the operator has made no choice, and otherwise "".
+func (t Target) ExclusionHint() shellword.Remedy {
+	if t.user == nil {
+		return ""
+	}
+	return t.user.exclusionHint()
+}
+
+// gaps returns the volumes that a backup of the targets neither reads nor excludes, and the paths that need no backup.
+func (n Node) gaps(targets []Target) (gaps []Gap, needless []string) {
+	seen, annotated := sets.New[string](), sets.New[string]()
+	for _, v := range n.Usage.Volumes {
+		switch {
+		case v.Mode == wellknown.BackupExclude:
+			seen.Insert(v.Path)
+		case v.Mode != "":
+			annotated.Insert(v.Path)
+		}
+	}
+	for _, v := range n.Usage.Volumes {
+		if seen.Has(v.Path) || n.accountsFor(targets, v.Path) {
+			continue
+		}
+		seen.Insert(v.Path)
+		exclude := n.Usage.userOf(v).exclusionHint()
+		switch {
+		case v.IsNFS():
+			gaps = append(gaps, Gap{Path: v.Path, Kind: NFS, Reason: "a pod writes to this NFS export, and backups read only the host's directories", Hint: exclude})
+		case (annotated.Has(v.Path) || n.needsBackup(v.Path)) && n.isFile(v.Path):
+			gaps = append(gaps, Gap{
+				Path: v.Path, Kind: File, Reason: "this hostPath volume is a single file, and backups include only directories",
+				Hint: "add its directory to backups.hostPaths; or mount it with readOnly, if the pod only reads it; or, " + exclude,
+			})
+		default:
+			needless = append(needless, v.Path)
+		}
+	}
+	return gaps, needless
+}
+
+// DiskGaps returns the gaps among the mounts that a backup has found inside its targets.
+func (c Coverage) DiskGaps(omitted []claimdata.Omission) (gaps []Gap) {
+	seen := sets.New(c.Needless...)
+	for _, gap := range c.Gaps {
+		seen.Insert(gap.Path)
+	}
+	for _, o := range omitted {
+		isDecided := func(t Target) bool { return filepath.Clean(t.Path) == o.Path || t.excludes(o.Path) }
+		if !o.IsMount || seen.Has(o.Path) || slices.ContainsFunc(c.Targets, isDecided) {
+			continue
+		}
+		seen.Insert(o.Path)
+		if _, isDisk := c.host.MountPoint(o.Path); isDisk {
+			gaps = append(gaps, Gap{
+				Path: o.Path, Kind: Disk, Reason: "this filesystem is mounted inside a volume, and a backup of that volume does not enter it",
+				Hint: "add its path to backups.hostPaths; or, if it needs no backup, add it to the pod as a hostPath volume with the annotation " +
+					wellknown.BackupVolumePrefix + "VOLUME: exclude, or list it in its claim's annotation " + wellknown.BackupExcludePaths,
+			})
+		}
+	}
+	return gaps
+}
