@@ -140,7 +140,7 @@ func (c *Controller) userOf(a *application, object health.Object) *rollout.User 
 			continue
 		}
 		if !other.isSuspended() && (other.Phase != revision.Failed || other.mayReturn(c.facts(other))) {
-			changing := other.Phase == revision.RollingBack || (other.Trial != nil && !other.Trial.Healthy)
+			changing := other.Phase == revision.RollingBack || other.Trial.IsChanging()
 			return &rollout.User{Changing: changing, Served: other.Trial.Served(object)}
 		}
 	}
@@ -298,7 +298,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 	switch {
 	case a.Trial != nil:
 		if a.Fallback == nil && !a.progress.Applying {
-			a.Trial.Watch(a.objects) // a first revision is not rendered in advance
+			a.Trial.Watch(a.objects, a.Active.Time) // a first revision is not rendered in advance
 		}
 		a.Trial.Follow(func(object health.Object) *rollout.User { return c.userOf(a, object) })
 		verdict, err := c.cfg.Cluster.Observe(ctx, a.Trial, s, progress)

@@ -363,11 +363,12 @@ func (c *Controller) save() error {
 
 // sweep deletes the pods and Jobs of abandoned revisions, which would block a rollout.
 func (c *Controller) sweep(ctx context.Context, snapshot snapshotFunc) error {
-	var scope []manifest.Key
+	scope := map[manifest.Key]bool{}
 	for _, a := range c.apps {
+		isRolledBack := a.Rollback != nil && a.Phase == revision.Good
 		for _, d := range a.objects {
-			if !a.isSuspended() && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob") {
-				scope = append(scope, d.Key)
+			if !a.isSuspended() && (d.Key.Kind == "StatefulSet" || d.Key.Kind == "CronJob" || (d.Key.Kind == "DaemonSet" && isRolledBack)) {
+				scope[d.Key] = isRolledBack
 			}
 		}
 	}

@@ -67,7 +67,7 @@ func (c *Controller) report() {
 	for _, a := range c.sorted() {
 		facts := c.facts(a)
 		view := a.view(facts)
-		rollouts = append(rollouts, c.describeStaticPods(&view)...)
+		rollouts = append(rollouts, c.describeStaticPods(a, &view)...)
 		views = append(views, view)
 		held = append(held, a.heldProblems()...)
 		held = append(held, a.missingDataProblems()...)
@@ -173,6 +173,7 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		warn(fmt.Sprintf("the change waits while application %s is paused", a.name), shellword.Remedyf("run %q", shellword.Command("holdfast resume", a.name)))
 	}
 
+	problems = append(problems, a.untriedTemplates()...)
 	problems = append(problems, a.skippedChecks()...)
 	problems = append(problems, a.leftBehindProblems()...)
 	problems = append(problems, a.emptiedProblems()...)
@@ -187,6 +188,19 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		problems = append(problems, a.delayedRollbackProblem())
 	case a.Rollback != nil:
 		problems = append(problems, a.rolledBackProblem())
+	}
+	return problems
+}
+
+// untriedTemplates warns of the workloads whose trial cannot go on without the owner.
+func (a *application) untriedTemplates() []health.Problem {
+	var problems []health.Problem
+	for _, wait := range a.Trial.Waits() {
+		if wait.Remedy != "" && !a.isSuspended() {
+			p := a.placeOf(wait.Object).Warning(health.ManifestNotApplied, "", wait.Message, wait.Remedy)
+			p.Object = wait.Object
+			problems = append(problems, a.attribute(p))
+		}
 	}
 	return problems
 }
@@ -255,6 +269,9 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or undo the edit in it", obstacle)
 	default:
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; %s, or if the old version can read the data, %s", obstacle, remedy, command)
+	}
+	if a.Trial.HasFailedJob() {
+		p.Hint += "; the Job runs again when you edit its pod template, or delete it"
 	}
 	if a.Rollback != nil && a.Rollback.Source != a.Active.Digest() {
 		p.Hint += "; the files are not applied because of an earlier rollback: to apply them as they are, change the annotation " + rollout.RetryAnnotation
@@ -430,6 +447,10 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.Pending = true
 	case state == revision.OnTrial && a.progress.Rejection != nil:
 		view.Message = a.progress.Rejection.Message
+		view.Pending = true
+	case state == revision.OnTrial && len(a.Trial.Waits()) > 0:
+		wait := a.Trial.Waits()[0]
+		view.Message = strings.TrimSuffix(fmt.Sprintf("%s: %s; %s", wait.Object, wait.Message, wait.Remedy), "; ")
 		view.Pending = true
 	case state == revision.Checking, state == revision.OnTrial, state == revision.RollingBack:
 		view.Pending = true

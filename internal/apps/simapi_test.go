@@ -218,7 +218,7 @@ func (c simReplicaSets) List(context.Context, metav1.ListOptions) (*appsv1.Repli
 	list := &appsv1.ReplicaSetList{Items: make([]appsv1.ReplicaSet, 0, len(c.w.apps))}
 	for _, a := range c.w.apps {
 		for _, p := range a.pods {
-			list.Items = append(list.Items, appsv1.ReplicaSet{ObjectMeta: p.replicaSet})
+			list.Items = append(list.Items, p.replicaSet)
 		}
 	}
 	return list, nil

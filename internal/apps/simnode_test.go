@@ -40,7 +40,7 @@ type simImage struct {
 // A simPod has one container, and is the only pod of its ReplicaSet.
 type simPod struct {
 	v1.Pod
-	replicaSet metav1.ObjectMeta
+	replicaSet appsv1.ReplicaSet
 	container  v1.ContainerStatus
 	// image is that of the latest run, and doomed is set if that run ends in a crash.
 	image   *simImage
@@ -133,7 +133,8 @@ func (a *simApp) newPod(hash string) *simPod {
 	set, name := a.name+"-"+hash, fmt.Sprint(a.name, "-", a.podCount)
 
 	p := &simPod{container: v1.ContainerStatus{Name: "main"}}
-	p.replicaSet = metav1.ObjectMeta{Namespace: "default", UID: types.UID(set), Annotations: a.deployment.Annotations, OwnerReferences: ownedBy("Deployment", a.name)}
+	p.replicaSet.Spec.Template = a.deployment.Spec.Template
+	p.replicaSet.ObjectMeta = metav1.ObjectMeta{Namespace: "default", UID: types.UID(set), Annotations: a.deployment.Annotations, OwnerReferences: ownedBy("Deployment", a.name)}
 	p.ObjectMeta = metav1.ObjectMeta{
 		Namespace: "default", Name: name, UID: types.UID(name), CreationTimestamp: metav1.Now(), OwnerReferences: ownedBy("ReplicaSet", set),
 		Labels:      map[string]string{appsv1.DefaultDeploymentUniqueLabelKey: hash},

@@ -10,10 +10,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// describeStaticPods adds the static pods that the owner may take for a part of an application: those that are in
-// one of its files, or use one of its claims. A stop does not reach them, so it returns a warning for each of
-// them while the application is stopped.
-func (c *Controller) describeStaticPods(view *control.Application) []health.Problem {
+// describeStaticPods adds the static pods of an application: those that are in one of its files or in its directory,
+// or use one of its claims. A stop does not reach them, so each gets a warning while the application is stopped.
+func (c *Controller) describeStaticPods(a *application, view *control.Application) []health.Problem {
 	if c.input == nil {
 		return nil
 	}
@@ -22,7 +21,8 @@ func (c *Controller) describeStaticPods(view *control.Application) []health.Prob
 	var warnings []health.Problem
 	for _, pod := range c.input.staticPods {
 		claims := rollout.ClaimsOf([]manifest.Document{pod}).UnsortedList()
-		if !slices.Contains(view.Files, pod.File) && !slices.ContainsFunc(claims, isOwnClaim) {
+		isInDirectory := a.source != nil && slices.Contains(a.source.StaticPods, pod.Key)
+		if !isInDirectory && !slices.Contains(view.Files, pod.File) && !slices.ContainsFunc(claims, isOwnClaim) {
 			continue
 		}
 		view.StaticPods = append(view.StaticPods, rollout.ObjectOf(pod.Key))

@@ -27,6 +27,8 @@ type Application struct {
 	Name string
 	// Documents are in the order of the set. There is at least one.
 	Documents []manifest.Document
+	// StaticPods are the static pods of a unit whose other documents are all in this application.
+	StaticPods []manifest.Key
 	// Invalid lists the invalid files that hold the application.
 	Invalid []string
 	// KeptBy is an invalid file to which a removed document of the application may have moved, or "".
@@ -90,6 +92,14 @@ func Group(set manifestdir.Set) []Application {
 			apps[m.app] = &Application{Name: m.app}
 		}
 		apps[m.app].Documents = append(apps[m.app].Documents, m.Document)
+	}
+	for _, d := range set.Documents {
+		if !isStaticPod(d.Key) {
+			continue
+		}
+		if app := apps[only(applicationsOf(l.inUnitOf(d.File)))]; app != nil {
+			app.StaticPods = append(app.StaticPods, d.Key)
+		}
 	}
 	for _, f := range set.Invalid {
 		for _, name := range applicationsOf(l.heldBy(f)) {

@@ -89,6 +89,7 @@ func (n *testNode) serve(docs ...manifest.Document) {
 		n.pods = append(n.pods, pod)
 		if d.Key.Kind == "Deployment" {
 			set := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: types.UID(pod.Name)}}
+			set.Spec.Template = d.Object.(*appsv1.Deployment).Spec.Template
 			set.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(d.Meta(), d.GVK)}
 			pod.OwnerReferences[0].UID = set.UID
 			n.objects = append(n.objects, set)

@@ -37,7 +37,7 @@ func TestCheckSurges(t *testing.T) {
 		"only more replicas": {before: docs{large}, after: docs{with("replicas: 2", large)}},
 		"nothing serves":     {before: docs{large}, after: docs{edited}, prepare: func(n *testNode) { n.pods[0].Status.Conditions = nil }},
 		"an earlier template serves": {before: docs{edited}, after: docs{large}, prepare: func(n *testNode) {
-			n.objects[0].(*appsv1.Deployment).Annotations = map[string]string{"deployment.kubernetes.io/revision": "2"}
+			n.objects[0].(*appsv1.Deployment).Spec.Template.Spec.Hostname = "later"
 		}},
 		"the pod of a failed edit": {before: docs{rolling("web", "1", "1")}, after: docs{rolling("web", "1", "2")}, prepare: func(n *testNode) {
 			failed := n.pods[0].DeepCopy()

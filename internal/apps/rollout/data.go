@@ -35,12 +35,19 @@ func (e Edit) riskOf(effect Effect, shared string) string {
 // database of another application, and so may the controller of a custom resource.
 func (e Edit) task() string {
 	for _, c := range e.Written() {
-		startsJob := IsJob(c.New.Key) && (c.Old.Object == nil || changesTemplate(c))
-		if startsJob || changesCustomSpec(c) {
+		if startsJob(c) || changesCustomSpec(c) {
 			return c.New.Key.String()
 		}
 	}
 	return e.Hook
+}
+
+// mayHaveChangedData follows the name of a task in [Trial.Ran].
+const mayHaveChangedData = " may have changed data"
+
+func startsJob(c manifest.Edit) bool {
+	old, existed := c.Old.Object.(*batchv1.Job)
+	return IsJob(c.New.Key) && (!existed || isSuspended(old) || changesTemplate(c))
 }
 
 func changesCustomSpec(c manifest.Edit) bool {

@@ -12,7 +12,8 @@
 //	edit.go, needs.go     what an edit changes, and the objects that its pods need
 //	pods.go, symptom.go   why a pod or a workload is not ready
 //	trial.go, data.go     what a rollout must remember; the rule that protects data
-//	baseline.go           the crashes from before an edit; manual.go: what commands have done to a workload
+//	baseline.go           the crashes from before an edit
+//	jobs.go, manual.go    the Jobs of an edit; the workloads whose pods only the owner replaces
 //	verdict.go            the clocks that separate a failure from a slow start
 //	listening.go          the pods that are ready, but no longer accept connections
 //	reconfigure.go        the pods that an edited ConfigMap or Secret replaces

@@ -234,7 +234,7 @@ func (c *Cluster) noteListeners(ctx context.Context, t *Trial, e Edit, s *Snapsh
 
 // observeListeners finds the workloads whose ready pods no longer accept connections.
 func (c *Cluster) observeListeners(ctx context.Context, t *Trial, s *Snapshot) error {
-	probes, err := c.probe(ctx, t, s, (*workload).onTrial)
+	probes, err := c.probe(ctx, t, s, func(w *workload) []*v1.Pod { return w.current })
 	for m, p := range probes {
 		m.accepts = p.accepting.Len() > 0
 		m.refusal = nil

@@ -14,6 +14,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // HasRunningJob reports whether a CronJob has a Job whose containers have started, and that has not ended.
@@ -29,13 +31,51 @@ func HasManualUpdates(obj runtime.Object) bool {
 	case *appsv1.Deployment:
 		return obj.Spec.Paused
 	case *appsv1.StatefulSet:
-		rolling := obj.Spec.UpdateStrategy.RollingUpdate
-		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType || (rolling != nil && ptr.Deref(rolling.Partition, 0) > 0)
+		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType || partitionOf(obj) > 0
 	case *appsv1.DaemonSet:
 		return obj.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType
 	default:
 		return false
 	}
+}
+
+// awaitsOwner reports whether a workload has no pod of its present template, and gets none until the owner acts.
+func (w *workload) awaitsOwner() bool {
+	if !w.manual || w.stale || w.desired == 0 || slices.ContainsFunc(w.current, kubeworkload.IsActive) {
+		return false
+	}
+	if _, isPaused := w.object.(*appsv1.Deployment); isPaused {
+		return true
+	}
+	partition := partitionOf(w.object)
+	return countActive(w.previous) >= w.desired && (partition == 0 || partition >= w.desired)
+}
+
+// ownerWait returns what a workload that [workload.awaitsOwner] waits for.
+func (w *workload) ownerWait(object health.Object) Wait {
+	wait := Wait{Object: object, Message: "no pod has run its new template, because "}
+	switch {
+	case object.Kind == kindDeployment:
+		wait.Message += "its rollout is paused"
+		wait.Remedy = shellword.Remedyf("run %q, or remove spec.paused if its manifest sets that",
+			shellword.Command("holdfast kubectl rollout resume", "deployment/"+object.Name).Flag("-n", object.Namespace))
+	case partitionOf(w.object) > 0:
+		wait.Message += "its partition excludes all pods"
+		wait.Remedy = "lower spec.updateStrategy.rollingUpdate.partition"
+	default:
+		pod := slices.MaxFunc(w.previous, func(a, b *v1.Pod) int { return strings.Compare(a.Name, b.Name) })
+		wait.Message += "its update strategy is OnDelete"
+		wait.Remedy = shellword.Remedyf("to replace a pod, run %q", shellword.Command("holdfast kubectl delete pod", pod.Name).Flag("-n", pod.Namespace))
+	}
+	return wait
+}
+
+// partitionOf returns the number of a StatefulSet's pods that keep their template, or 0 for any other object.
+func partitionOf(obj any) int32 {
+	if set, ok := obj.(*appsv1.StatefulSet); ok && set.Spec.UpdateStrategy.RollingUpdate != nil {
+		return ptr.Deref(set.Spec.UpdateStrategy.RollingUpdate.Partition, 0)
+	}
+	return 0
 }
 
 // KubectlFields returns the fields of an object's spec that only kubectl has set, in commands since a time.

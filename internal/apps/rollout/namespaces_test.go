@@ -69,7 +69,7 @@ func TestReferencesStayInTheirNamespace(t *testing.T) {
 				t.Errorf("the Event shows that the Job is stuck: got %t, want %t", got, want)
 			}
 			sweeper := Sweeper{Cluster: cluster, Log: slog.New(slog.DiscardHandler)}
-			if got, err := sweeper.Sweep(t.Context(), s, []manifest.Key{key(kindCronJob, "nightly")}); got != want || err != nil {
+			if got, err := sweeper.Sweep(t.Context(), s, map[manifest.Key]bool{key(kindCronJob, "nightly"): false}); got != want || err != nil {
 				t.Errorf("a Job of an earlier revision remains: got %t and the error %v, want %t", got, err, want)
 			}
 		})

@@ -197,6 +197,10 @@ func CountReady(pods []*v1.Pod) int32 {
 	return n
 }
 
+func countActive(pods []*v1.Pod) int32 {
+	return int32(len(slices.DeleteFunc(slices.Clone(pods), func(pod *v1.Pod) bool { return !kubeworkload.IsActive(pod) })))
+}
+
 // isLooping reports whether a pod cannot start, or is in the backoff after a crash.
 func isLooping(pod *v1.Pod) bool {
 	s := diagnose(pod)

@@ -53,8 +53,9 @@ type Snapshot struct {
 	nodes     []v1.Node
 	warnings  []v1.Event
 	downloads control.Downloads
-	// services is nil until a trial needs it.
-	services []*v1.Service
+	// services and jobEvents are nil until a trial needs them.
+	services  []*v1.Service
+	jobEvents []v1.Event
 }
 
 // Snapshot reads the workloads. Its number of requests does not depend on theirs. Its objects are shared, and

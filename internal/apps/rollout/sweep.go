@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -21,7 +22,7 @@ import (
 // A Sweeper deletes the pods and Jobs of an abandoned revision that block the present revision. A revision is
 // abandoned when a later edit or a rollback has replaced its pod template. Without a sweep, a StatefulSet
 // waits forever for a pod that is not ready, and a CronJob with the policy Forbid waits forever for a Job that
-// cannot start. Deployments and DaemonSets replace such pods by themselves.
+// cannot start. Deployments and DaemonSets replace such pods automatically, except with the strategy OnDelete.
 //
 // A Sweeper is not safe for concurrent use.
 type Sweeper struct {
@@ -39,14 +40,15 @@ type replacement struct {
 	pod        string
 }
 
-// Sweep runs once for the StatefulSets and CronJobs in scope. All others behave as they do upstream. It reports
-// whether pods or Jobs of earlier revisions remain, so that it must run again.
-func (sw *Sweeper) Sweep(ctx context.Context, s *Snapshot, scope []manifest.Key) (again bool, err error) {
-	for _, key := range scope {
+// Sweep runs once for the StatefulSets, DaemonSets and CronJobs in scope. All others behave as they do upstream. The
+// value in scope is set if the workload has been rolled back. Sweep reports whether pods or Jobs of earlier revisions
+// remain, so that it must run again.
+func (sw *Sweeper) Sweep(ctx context.Context, s *Snapshot, scope map[manifest.Key]bool) (again bool, err error) {
+	for key, isRolledBack := range scope {
 		remains := false
 		switch w := s.workloadOf(key); obj := w.object.(type) {
-		case *appsv1.StatefulSet:
-			remains, err = sw.sweepPods(ctx, obj, w)
+		case *appsv1.StatefulSet, *appsv1.DaemonSet:
+			remains, err = sw.sweepPods(ctx, w, isRolledBack)
 		case *batchv1.CronJob:
 			remains, err = sw.sweepJobs(ctx, obj, s)
 		}
@@ -62,19 +64,19 @@ func (sw *Sweeper) Sweep(ctx context.Context, s *Snapshot, scope []manifest.Key)
 	return again, nil
 }
 
-func (sw *Sweeper) sweepPods(ctx context.Context, set *appsv1.StatefulSet, w *workload) (remain bool, _ error) {
-	stuck, rolling := w.stuckPods()
+func (sw *Sweeper) sweepPods(ctx context.Context, w *workload, isRolledBack bool) (remain bool, _ error) {
+	stuck, rolling := w.stuckPods(isRolledBack)
 	for _, pod := range stuck {
-		if err := sw.replace(ctx, set, pod); err != nil {
+		if err := sw.replace(ctx, w.object, pod); err != nil {
 			return true, err
 		}
 	}
 	return rolling, nil
 }
 
-// replace deletes a stuck pod, so that its StatefulSet creates it again from the present revision.
-func (sw *Sweeper) replace(ctx context.Context, set *appsv1.StatefulSet, pod *v1.Pod) error {
-	key := replacement{set: set.UID, generation: set.Generation, pod: pod.Name}
+// replace deletes a stuck pod, so that its controller creates it again from the present revision.
+func (sw *Sweeper) replace(ctx context.Context, set metav1.Object, pod *v1.Pod) error {
+	key := replacement{set: set.GetUID(), generation: set.GetGeneration(), pod: pod.Name}
 	if sw.replaced[key] {
 		return nil
 	}
@@ -119,12 +121,14 @@ func (sw *Sweeper) sweepJobs(ctx context.Context, cronJob *batchv1.CronJob, s *S
 	return remain, nil
 }
 
-// stuckPods returns the pods of earlier revisions that prevent a StatefulSet from rolling out the present
+// stuckPods returns the pods of earlier revisions that prevent a workload from rolling out the present
 // revision. It also reports whether there are pods of earlier revisions at all. A pod that has been ready
-// and is only recovering, as after a reboot, is left to the controller.
-func (w *workload) stuckPods() (stuck []*v1.Pod, rolling bool) {
+// and is only recovering, as after a reboot, is left to the controller. If the owner replaces the pods, only a
+// rollback does so for them, because a new template may migrate data.
+func (w *workload) stuckPods(isRolledBack bool) (stuck []*v1.Pod, rolling bool) {
+	_, isDaemonSet := w.object.(*appsv1.DaemonSet)
 	switch {
-	case w.manual:
+	case w.manual && !isRolledBack, !w.manual && isDaemonSet:
 		return nil, false
 	case w.stale:
 		return nil, true
@@ -134,6 +138,9 @@ func (w *workload) stuckPods() (stuck []*v1.Pod, rolling bool) {
 		if isUnready(pod) && isBroken {
 			stuck = append(stuck, pod)
 		}
+	}
+	if w.manual {
+		return stuck, slices.ContainsFunc(w.previous, isUnready) // Ready pods may stay for ever.
 	}
 	return stuck, len(w.previous) > 0
 }

@@ -27,6 +27,7 @@ func TestStuckPods(t *testing.T) {
 	for name, tc := range map[string]struct {
 		state, revision    string
 		onDelete, outdated bool
+		rolledBack         bool
 		want               bool
 	}{
 		"cannot start":                 {state: "no-image", revision: "old", want: true},
@@ -36,6 +37,8 @@ func TestStuckPods(t *testing.T) {
 		"recovers from a reboot":       {state: "recovering", revision: "old"},
 		"of the present revision":      {state: "crashing", revision: "new"},
 		"the owner deletes pods":       {state: "crashing", revision: "old", onDelete: true},
+		"OnDelete, rolled back":        {state: "crashing", revision: "old", onDelete: true, rolledBack: true, want: true},
+		"OnDelete, ready":              {state: "ready", revision: "old", onDelete: true, rolledBack: true},
 		"the controller is not so far": {state: "crashing", revision: "old", outdated: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -48,7 +51,7 @@ func TestStuckPods(t *testing.T) {
 			}
 			pod := ownedPod(tc.state, set)
 			pod.Labels[appsv1.StatefulSetRevisionLabel] = tc.revision
-			stuck, _ := statefulSetWorkload(set, []*v1.Pod{pod}).stuckPods()
+			stuck, _ := statefulSetWorkload(set, []*v1.Pod{pod}).stuckPods(tc.rolledBack)
 			if got := len(stuck) > 0; got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
@@ -97,7 +100,7 @@ func TestSweep(t *testing.T) {
 		sw := Sweeper{Cluster: &Cluster{Client: client}, Log: slog.New(slog.DiscardHandler)}
 		s, err := sw.Cluster.Snapshot(t.Context())
 		testkit.Must(t, err)
-		again, err := sw.Sweep(t.Context(), s, []manifest.Key{key})
+		again, err := sw.Sweep(t.Context(), s, map[manifest.Key]bool{key: false})
 		testkit.Must(t, err)
 
 		var got string

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // A Trial watches all edits since an application's last good revision. Its owner persists it as JSON before
@@ -33,7 +34,7 @@ type Trial struct {
 	Ran string `json:"ran,omitempty"`
 	// Seamless is set while the edits have cost no downtime, and put no data at risk.
 	Seamless bool `json:"seamless,omitempty"`
-	// Healthy is set while all workloads are ready, and no new container has crashed.
+	// Healthy is set while all workloads are ready, no new container has crashed, and the trial has no [Trial.Waits].
 	Healthy bool `json:"healthy,omitempty"`
 	// Crashed is set if a new container was seen to crash. By it, the next agent tells a crash from a stop of the
 	// node: a container's status looks the same after both.
@@ -41,9 +42,14 @@ type Trial struct {
 	// Failure is set from the verdict Failed until the workloads have recovered.
 	Failure *Failure `json:"failure,omitempty"`
 
-	// readySince is when all workloads became ready, and restarts is their number of restarts at that time.
+	// readySince is when all workloads became ready. restarts is their number of restarts at that time, and untried
+	// is the number of workloads that waited for the owner.
 	readySince time.Time
 	restarts   int32
+	untried    int
+	// waits is the result of [Trial.Waits], and isStable is Healthy regardless of them.
+	waits    []Wait
+	isStable bool
 	// rejectedSince is since when a rejected object has been all that the trial waits for, or zero.
 	rejectedSince time.Time
 	// imminent is what Ran may become at any moment.
@@ -83,10 +89,14 @@ type Member struct {
 	Readers []string `json:"readers,omitempty"`
 	// Foreign is set for a workload of another application; see [Trial.Follow].
 	Foreign bool `json:"foreign,omitempty"`
+	// Job is zero for the other kinds.
+	Job JobRun `json:"job,omitzero"`
 
 	// changing is [User.Changing].
 	changing bool
 	clocks   clocks
+	// goneSince is when a Job was first found missing, or zero.
+	goneSince time.Time
 	// waitsForData is whether all new pods waited for another workload's data at the last observation.
 	waitsForData bool
 	// accepts is whether a new pod accepted a connection at the last observation. refusal is set if one had to.
@@ -101,6 +111,25 @@ type Failure struct {
 	Pod     string        `json:"pod,omitempty"`
 	Log     health.Log    `json:"log,omitzero"`
 }
+
+// A Wait is a workload that prolongs a trial without a deadline.
+type Wait struct {
+	Object  health.Object
+	Message string
+	// Remedy is what the owner must do. It is empty for a Job, which ends automatically.
+	Remedy shellword.Remedy
+}
+
+// Waits returns the waits that the last observation has found. t may be nil.
+func (t *Trial) Waits() []Wait {
+	if t == nil {
+		return nil
+	}
+	return t.waits
+}
+
+// IsChanging reports whether the pods that the edits have started are not known to work. t may be nil.
+func (t *Trial) IsChanging() bool { return t != nil && !t.Healthy && !t.isStable }
 
 // Begin returns the trial of an edit that is about to be applied. It continues previous, which may be nil.
 func (c *Cluster) Begin(ctx context.Context, e Edit, previous *Trial, s *Snapshot) (*Trial, error) {
@@ -133,7 +162,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		t.forget(e.Removed())
 	}
 	if task := e.task(); task != "" {
-		t.Ran = cmp.Or(t.Ran, task+" may have changed data")
+		t.Ran = cmp.Or(t.Ran, task+mayHaveChangedData)
 		t.Seamless = false
 	}
 
@@ -156,6 +185,7 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 		m.clocks = clocks{}
 		t.Seamless = t.Seamless && m.Data == ""
 	}
+	t.watchJobs(e, previous, s)
 	return t
 }
 
@@ -204,15 +234,19 @@ func (t *Trial) member(object health.Object, w *workload) *Member {
 func (t *Trial) Backdate() {
 	t.Seamless = false
 	for _, m := range t.Members {
-		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Frontends: m.Frontends, Config: m.Config, Data: m.Data, Foreign: m.Foreign}
+		*m = Member{Object: m.Object, Ready: m.Ready, Listened: m.Listened, Frontends: m.Frontends, Config: m.Config, Data: m.Data, Foreign: m.Foreign, Job: m.Job}
+		m.Job.Earlier = ""
 	}
 }
 
-// Watch adds the Deployments, StatefulSets and DaemonSets among docs.
-func (t *Trial) Watch(docs []manifest.Document) {
+// Watch adds the Deployments, StatefulSets, DaemonSets and Jobs among docs, which were applied at a time.
+func (t *Trial) Watch(docs []manifest.Document, applied time.Time) {
 	for _, d := range docs {
-		if IsLongRunning(d.Key) {
-			t.member(ObjectOf(d.Key), nil)
+		switch object := ObjectOf(d.Key); {
+		case IsLongRunning(d.Key):
+			t.member(object, nil)
+		case IsJob(d.Key) && t.find(object) == nil:
+			t.member(object, nil).Job.Since = applied
 		}
 	}
 }
@@ -239,7 +273,7 @@ func (t *Trial) noteStarts(s *Snapshot) {
 		if m.hasNewRun(w, s.now) {
 			t.Ran = cmp.Or(t.Ran, risk)
 		}
-		if len(m.Images) == 0 && w.generation != m.Generation && w.desired > 0 && !s.symptomOf(w).cannotStart() {
+		if len(m.Images) == 0 && w.generation != m.Generation && w.desired > 0 && !w.awaitsOwner() && !s.symptomOf(w).cannotStart() {
 			t.imminent = risk
 		}
 	}

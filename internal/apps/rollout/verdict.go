@@ -64,6 +64,9 @@ func (c *Cluster) Observe(ctx context.Context, t *Trial, s *Snapshot, p Progress
 	if err := c.observeListeners(ctx, t, s); err != nil {
 		return Pending, err
 	}
+	if err := c.readJobEvents(ctx, t, s); err != nil {
+		return Pending, err
+	}
 	if p == (Progress{}) {
 		p.Rejection = c.portFailure(ctx, t)
 	}
@@ -91,12 +94,25 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 	}
 	t.noteStarts(s)
 
+	jobs, jobFailure := t.observeJobs(s, p == Progress{})
+	t.waits = nil
+
 	var failure, inherited *Failure
 	var watched, restarts int32
 	ready, crashed := true, false
 	settle := settleTime
 	for m, w := range t.longRunning(s) {
 		watched++
+		if w.awaitsOwner() {
+			t.excuse(m, s.now)
+			if !m.Foreign { // The template of another application is not on trial.
+				t.waits = append(t.waits, w.ownerWait(m.Object))
+			}
+			continue
+		}
+		if len(jobs) > 0 {
+			m.clocks.waited = 0 // Its pods may be waiting for a migration.
+		}
 		settle = max(settle, min(livenessAllowance(&w.template.Spec), maxSettleTime))
 		ready = ready && m.isReady(w)
 		if CountReady(w.pods()) == 0 || (m.refusal != nil && CountReady(w.previous) == 0) {
@@ -118,26 +134,31 @@ func (t *Trial) observe(s *Snapshot, p Progress) Verdict {
 			crashed = crashed || (hasRestartedAfterCrash(pod, t.crashesSince) && !slices.Contains(m.Pods, pod.UID))
 		}
 	}
-	failure = cmp.Or(t.observeRejection(s, p, ready), failure)
+	failure = cmp.Or(t.observeRejection(s, p, ready), jobFailure, failure)
 	if failure == nil && t.Failure == nil {
 		failure = inherited // a failure that a rollback would end takes precedence
 	}
 	ready = ready && p == Progress{}
+	untried := len(t.waits)
+	for _, job := range jobs {
+		t.waits = append(t.waits, Wait{Object: job, Message: "it has not finished"})
+	}
 	t.noteHealth(s.now, ready, crashed)
 
 	switch {
-	case !ready, t.awaitsUser():
+	case !ready, t.awaitsUser(), jobFailure != nil:
 		t.readySince = time.Time{}
-	case watched == 0:
+	case watched == 0 && len(t.waits) == 0:
 		return Succeeded
-	case t.readySince.IsZero() || restarts != t.restarts:
-		// The settleTime begins now, and begins again after each restart of a container.
+	case t.readySince.IsZero() || restarts != t.restarts || untried != t.untried:
+		// The settleTime begins now. It begins again after each restart of a container, and for each new template.
 		t.readySince = s.now
 		t.restarts = restarts
+		t.untried = untried
 		if !crashed {
 			t.Failure = nil // only a container that crashes can be ready between two failures
 		}
-	case s.now.Sub(t.readySince) >= settle:
+	case s.now.Sub(t.readySince) >= settle && len(t.waits) == 0:
 		return Succeeded
 	case s.now.Sub(t.readySince) >= flickerTime:
 		t.Failure = nil
@@ -202,7 +223,8 @@ func (t *Trial) startObserving(now time.Time) {
 // noteHealth updates Healthy and Crashed. After a restart of the node, pods have some time to become ready again.
 func (t *Trial) noteHealth(now time.Time, ready, crashed bool) {
 	returning := t.wasHealthy && now.Sub(t.firstObserved) < settleTime
-	t.Healthy = (ready || returning) && !crashed
+	t.isStable = (ready || returning) && !crashed
+	t.Healthy = t.isStable && len(t.waits) == 0 && !t.HasFailedJob()
 	t.Crashed = crashed
 }
 
@@ -240,17 +262,10 @@ func (m *Member) isReady(w *workload) bool {
 		// Those pods never become ready. That fails the edit only if the workload has no other pod.
 		needed = min(needed, max(others, 1))
 	}
-	return readyPods(w) >= needed
-}
-
-func readyPods(w *workload) int32 { return CountReady(w.onTrial()) }
-
-// onTrial returns the pods by which an edit is judged.
-func (w *workload) onTrial() []*v1.Pod {
 	if w.manual {
-		return w.pods()
+		needed = min(needed, max(countActive(w.current), 1)) // The owner decides how many pods are replaced.
 	}
-	return w.current
+	return CountReady(w.current) >= needed
 }
 
 // observe advances the clocks of one workload, and returns its failure or nil. timeout is the trial's Timeout.
@@ -263,7 +278,7 @@ func (m *Member) observe(w *workload, s *Snapshot, timeout time.Duration) *Failu
 	c.last = s.now
 
 	// Progress restarts the deadline, but not a fixed timeout.
-	if ready := readyPods(w); ready > c.mostReady && timeout == 0 {
+	if ready := CountReady(w.current); ready > c.mostReady && timeout == 0 {
 		c.mostReady = ready
 		c.waited = 0
 	}

@@ -2,12 +2,14 @@ package rollout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
@@ -71,7 +73,6 @@ func (w *workload) collect(pods []*v1.Pod, owner metav1.Object, isCurrent func(*
 }
 
 func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsBySet map[objectref.ID][]*v1.Pod) *workload {
-	const revisionAnnotation = "deployment.kubernetes.io/revision"
 	deadline := time.Duration(ptr.Deref(d.Spec.ProgressDeadlineSeconds, 0)) * time.Second
 	w := &workload{
 		generation: d.Generation, template: d.Spec.Template, desired: ptr.Deref(d.Spec.Replicas, 1),
@@ -79,13 +80,24 @@ func deploymentWorkload(d *appsv1.Deployment, sets []*appsv1.ReplicaSet, podsByS
 	}
 	w.stale = d.Status.ObservedGeneration < d.Generation
 	for _, set := range sets {
-		isCurrent := !w.stale && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
+		isCurrent := !w.stale && hasTemplate(set, d)
 		if isCurrent {
 			w.creator = objectref.Of(set)
 		}
 		w.collect(podsBySet[objectref.Of(set)], set, func(*v1.Pod) bool { return isCurrent })
 	}
 	return w
+}
+
+// hasTemplate reports whether a ReplicaSet has the pod template of its Deployment. Their revision annotations do not
+// say so: a paused Deployment keeps the revision of its previous template.
+func hasTemplate(set *appsv1.ReplicaSet, d *appsv1.Deployment) bool {
+	withoutHash := func(template v1.PodTemplateSpec) *v1.PodTemplateSpec {
+		template.Labels = maps.Clone(template.Labels)
+		delete(template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
+		return &template
+	}
+	return equality.Semantic.DeepEqual(withoutHash(set.Spec.Template), withoutHash(d.Spec.Template))
 }
 
 func statefulSetWorkload(s *appsv1.StatefulSet, pods []*v1.Pod) *workload {

@@ -19,7 +19,7 @@ type Application struct {
 	Name string `json:"name"`
 	// State is Good, Checking, Held, OnTrial, Failed, RollingBack, RolledBack, Paused or Stopped.
 	State string `json:"state"`
-	// Message is the cause of the states Held, Failed and RolledBack, and of a long Checking. It quotes no log.
+	// Message is the cause of the states Held, Failed and RolledBack, and of a long Checking or OnTrial. It quotes no log.
 	Message string `json:"message,omitempty"`
 	// Pending is set while the outcome of the latest change is not known.
 	Pending bool `json:"pending,omitempty"`
@@ -32,7 +32,7 @@ type Application struct {
 	PausedByOwner bool `json:"pausedByOwner,omitempty"`
 	// RenameOf is the application that the node takes this one to be a rename of, until the change is good.
 	RenameOf string `json:"renameOf,omitempty"`
-	// StaticPods are in the files of the application or use its claims, but are not stopped with it.
+	// StaticPods are in the files or the directory of the application, or use its claims. They are not stopped with it.
 	StaticPods []health.Object `json:"staticPods,omitempty"`
 	// StoppedWorkloads were stopped one by one, which pauses the application. StoppedServices lead only to them.
 	StoppedWorkloads []health.Object `json:"stoppedWorkloads,omitempty"`

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -26,12 +29,20 @@ type Details struct {
 	// Ignored are the YAML and JSON files that are not applied, beside or below the application's files.
 	Ignored []control.IgnoredFile `json:"ignored,omitempty"`
 
+	// staticPods are the application's static pods, under the names that the kubelet gives them.
+	staticPods     []health.Object
 	mayOmitBackups bool
 }
 
 // Of returns what a report says about an application.
 func Of(r *control.Report, app control.Application) Details {
 	objects := objectsOf(r, app)
+	var staticPods []health.Object
+	for _, pod := range app.StaticPods {
+		pod.Name = staticpod.Name(pod.Name, r.Node)
+		staticPods = append(staticPods, pod)
+		objects[pod] = true
+	}
 	concerns := func(p health.Problem) bool {
 		// A rollback belongs to the application whose file was edited. Its object is the workload that
 		// failed, which may be another application's and has problems of its own if it still fails.
@@ -42,12 +53,13 @@ func Of(r *control.Report, app control.Application) Details {
 		Application: app,
 		Workloads:   filter(r.Workloads, func(w control.Workload) bool { return objects[w.Object()] }),
 		Services:    filter(r.Services, func(s control.Service) bool { return objects[serviceRef(s)] }),
-		Pods:        filter(r.Pods, func(p control.Pod) bool { return objects[p.Workload] }),
+		Pods:        filter(r.Pods, func(p control.Pod) bool { return objects[p.Workload] || slices.Contains(staticPods, podRef(p)) }),
 		Downloads:   r.Downloads.For(app.Name),
 		Problems:    filter(r.Problems, concerns),
 		Warnings:    filter(r.Warnings, concerns),
 		Silenced:    filter(r.Silenced, concerns),
 		Ignored:     ignoredFilesOf(r, app),
+		staticPods:  staticPods,
 	}
 	if r.Backups != nil {
 		d.Backups = backupsOf(app, r.Backups.Volumes)
@@ -148,14 +160,36 @@ func ChangeFailed(app control.Application) bool {
 func Suspended(app control.Application) bool { return app.Stopped || app.State == Paused }
 
 // Unready returns the Deployments, StatefulSets and DaemonSets that are missing, lack ready pods, or still
-// replace their pods.
+// replace their pods, and the static pods that are not ready.
 func (d Details) Unready() []health.Object {
-	return filter(d.Application.Workloads, func(o health.Object) bool {
+	_, unreadyPods := d.staticPodStates()
+	workloads := filter(d.Application.Workloads, func(o health.Object) bool {
 		return !isBatch(o.Kind) && !slices.ContainsFunc(d.Workloads, func(w control.Workload) bool {
 			return w.Object() == o && (w.State == control.WorkloadReady || w.State == control.WorkloadPaused)
 		})
 	})
+	return append(workloads, unreadyPods...)
 }
+
+// staticPodStates sorts the static pods by their readiness. It omits those that have ended, like the pods of Jobs.
+func (d Details) staticPodStates() (ready, unready []health.Object) {
+	for _, object := range d.staticPods {
+		var pod control.Pod
+		if i := slices.IndexFunc(d.Pods, func(p control.Pod) bool { return podRef(p) == object }); i >= 0 {
+			pod = d.Pods[i]
+		}
+		switch phase := v1.PodPhase(pod.Phase); {
+		case phase == v1.PodSucceeded, phase == v1.PodFailed:
+		case phase == v1.PodRunning && pod.Ready == pod.Total:
+			ready = append(ready, object)
+		default:
+			unready = append(unready, object)
+		}
+	}
+	return ready, unready
+}
+
+func podRef(p control.Pod) health.Object { return health.Pod(p.Namespace, p.Name) }
 
 func isBatch(kind string) bool { return kind == "Job" || kind == "CronJob" }
 

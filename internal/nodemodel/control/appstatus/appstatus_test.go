@@ -42,6 +42,23 @@ func TestSummary(t *testing.T) {
 			r.Silenced = []health.Problem{{Object: web}}
 			want.State = Degraded
 		},
+		"static pods": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Node = "edge"
+			for name, phase := range map[string]string{"ready": "Running", "finished": "Succeeded", "starting": "Pending"} {
+				app.StaticPods = append(app.StaticPods, health.Pod("a", name))
+				r.Pods = append(r.Pods, control.Pod{Namespace: "a", Name: name + "-edge", Phase: phase, Ready: 1, Total: 1})
+			}
+			want.Ready++
+			want.Desired += 2
+		},
+		"a static pod that crashes": func(r *control.Report, app *control.Application, want *Summary) {
+			r.Node = "edge"
+			app.StaticPods = []health.Object{health.Pod("a", "notes")}
+			r.Pods = []control.Pod{{Namespace: "a", Name: "notes-edge", Phase: "Running", Total: 1}}
+			r.Problems = []health.Problem{{Object: health.Pod("a", "notes-edge")}}
+			want.State = Degraded
+			want.Desired++
+		},
 		"errors of others": func(r *control.Report, _ *control.Application, _ *Summary) {
 			r.Problems = []health.Problem{{Object: health.ParseObject("Deployment b/web")}, {File: "wiki.yaml"}, {Message: "of the node"}}
 		},

@@ -100,6 +100,9 @@ func (d Details) Summary() Summary {
 			s.Desired += w.Desired
 		}
 	}
+	ready, unready := d.staticPodStates()
+	s.Ready += int32(len(ready))
+	s.Desired += int32(len(ready) + len(unready))
 	return s
 }
 

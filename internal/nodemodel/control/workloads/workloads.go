@@ -169,6 +169,14 @@ func Outcome(j *batchv1.Job) *batchv1.JobCondition {
 	return nil
 }
 
+// IsJobFailure reports whether an event says that the Job controller has marked a Job as failed.
+func IsJobFailure(event *v1.Event) bool {
+	return slices.Contains([]string{
+		batchv1.JobReasonBackoffLimitExceeded, batchv1.JobReasonDeadlineExceeded, batchv1.JobReasonPodFailurePolicy,
+		batchv1.JobReasonFailedIndexes, batchv1.JobReasonMaxFailedIndexesExceeded,
+	}, event.Reason)
+}
+
 // NextRun returns the first time in a CronJob's schedule after its last run, which may be in the
 // past. It is zero if the CronJob is suspended or never runs. As for the controller, a schedule
 // without a time zone is in local time.

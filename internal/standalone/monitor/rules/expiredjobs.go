@@ -1,9 +1,6 @@
 package rules
 
 import (
-	"slices"
-
-	batchv1 "k8s.io/api/batch/v1"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -25,7 +22,7 @@ func (e *evaluation) expiredJobProblems() []health.Problem {
 	for _, event := range e.Warnings {
 		involved := event.InvolvedObject
 		job := health.Object{Kind: involved.Kind, Namespace: objectref.Involved(event).Namespace, Name: involved.Name}
-		if !missing.Has(job) || !isJobFailure(event) || e.Now.Sub(lastSeen(event)) > recent {
+		if !missing.Has(job) || !workloads.IsJobFailure(event) || e.Now.Sub(lastSeen(event)) > recent {
 			continue
 		}
 		if failures[job] == nil || lastSeen(event).After(lastSeen(failures[job])) {
@@ -42,12 +39,4 @@ func (e *evaluation) expiredJobProblems() []health.Problem {
 		})
 	}
 	return problems
-}
-
-// isJobFailure reports whether an event says that the Job controller has marked a Job as failed.
-func isJobFailure(event *v1.Event) bool {
-	return slices.Contains([]string{
-		batchv1.JobReasonBackoffLimitExceeded, batchv1.JobReasonDeadlineExceeded, batchv1.JobReasonPodFailurePolicy,
-		batchv1.JobReasonFailedIndexes, batchv1.JobReasonMaxFailedIndexesExceeded,
-	}, event.Reason)
 }
