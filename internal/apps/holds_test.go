@@ -78,6 +78,7 @@ func TestEveryCallerHolds(t *testing.T) {
 		"a hostPath": {want: "films does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, os.Rename(n.dir+"/films", n.dir+"/flims"))
 		}},
+		"a disk": {want: "would wait for a disk", callers: everyCaller, prepare: func(n *holdNode) { n.missingDisk.Store(&health.Problem{}) }},
 		"a seccomp profile": {want: "db.json does not exist", callers: everyCaller, prepare: func(n *holdNode) {
 			testkit.Must(n.t, os.Remove(n.dir+"/kubelet/seccomp/db.json"))
 		}},
@@ -246,6 +247,7 @@ type holdNode struct {
 	// build is what the registry has for any tag.
 	build                atomic.Int32
 	isRoot               atomic.Bool
+	missingDisk          atomic.Pointer[health.Problem]
 	shortage, hiddenData atomic.Pointer[health.Problem]
 	held                 atomic.Pointer[[]manifest.Problem]
 	stopAgent            func()
@@ -267,6 +269,7 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 	n.checks = preflight.New(preflight.Config{
 		Instance:  &instance.Instance{Root: n.dir, Defaults: instance.DefaultsOf090},
 		Cluster:   cluster,
+		Disks:     holdImages{n: n},
 		DryRun:    n.dryRun,
 		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
 		OneWriter: func() bool { return true },
@@ -444,7 +447,15 @@ func (h holdImages) LocalImage(context.Context, string) (*runtimeapi.Image, erro
 	return h.n.image(), nil
 }
 
-// The methods below make holdImages a [preflight.Agent].
+// The methods below make holdImages a [preflight.Agent] and a [preflight.Disks].
+
+func (h holdImages) AwaitedHostDisk(context.Context, string, string) *health.Problem {
+	return h.n.missingDisk.Load()
+}
+
+func (holdImages) AwaitedClaimDisk(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim, string) *health.Problem {
+	return nil
+}
 
 func (holdImages) ImageVolumes(context.Context, string) ([]string, error) {
 	return []string{"/data"}, nil

@@ -62,6 +62,7 @@ func (w *world) startAgent() {
 			Instance:  &instance.Instance{Root: w.dir},
 			Settings:  nodeconfig.Config{RestartOnChange: &w.restartOnChange},
 			Cluster:   cluster,
+			Disks:     simFacts{w: w},
 			DryRun:    w.dryRun,
 			DryRunPod: admitPod,
 			OneWriter: func() bool { return true },
@@ -108,7 +109,7 @@ func (w *world) startAgent() {
 	w.scan()
 }
 
-// simFacts is the [preflight.Agent] of a node whose store has room, and whose images have no user.
+// simFacts is the [preflight.Agent] and the [preflight.Disks] of a node whose store has room, and whose images have no user.
 type simFacts struct {
 	preflight.NoAgent
 	w *world
@@ -116,6 +117,18 @@ type simFacts struct {
 
 func (f simFacts) ImageVolumes(ctx context.Context, image string) ([]string, error) {
 	return f.w.imageVolumes(ctx, image)
+}
+
+func (f simFacts) AwaitedHostDisk(_ context.Context, path, _ string) *health.Problem {
+	defer f.w.lock()()
+	if f.w.host == nil || f.w.host.checkMounted(path) == nil {
+		return nil
+	}
+	return &health.Problem{Message: f.w.host.checkMounted(path).Error(), Hint: "mount the disk"}
+}
+
+func (simFacts) AwaitedClaimDisk(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim, string) *health.Problem {
+	return nil
 }
 
 // planKill kills the agent before one of its next writes.

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/nextstart"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -61,7 +62,8 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			}
 			return k.isMissing(ctx, path)
 		},
-		ProfileDir: profileDir,
+		AwaitsDevices: k.env.MissingDevices == volumeplugin.AwaitDevices,
+		ProfileDir:    profileDir,
 		ProfileMissing: func(name string) bool {
 			return k.isMissing(ctx, filepath.Join(profileDir, name))
 		},

@@ -43,15 +43,17 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 	if err != nil {
 		return nil, fmt.Errorf("create the metadata client: %w", err)
 	}
+	gate := s.env.cfg.Gate(s.env.in)
 	checks := preflight.New(preflight.Config{
 		Instance:  s.env.in,
 		Settings:  s.env.cfg,
 		Cluster:   cluster,
+		Disks:     gate,
 		DryRun:    s.objects.DryRun,
 		DryRunPod: api.DryRunPod,
 		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
-	checks.Data.UnmountedDisk = s.env.cfg.Gate(s.env.in).UnmountedDisk
+	checks.Data.UnmountedDisk = gate.UnmountedDisk
 	return apps.New(apps.Config{
 		Cluster:       cluster,
 		Checks:        checks,

@@ -37,7 +37,7 @@ func (e *environment) storesExtendedPodFields() bool {
 // devicePolicy says what happens to a container whose device is missing. An upgraded node may run pods that mount a
 // device which the host has never had, such as /dev/dri.
 func (e *environment) devicePolicy() volumeplugin.DevicePolicy {
-	if ptr.Deref(e.cfg.WaitForDevices, e.in.Defaults >= instance.DefaultsOf0110) {
+	if e.cfg.WaitsForDevices(e.in) {
 		return volumeplugin.AwaitDevices
 	}
 	return volumeplugin.AwaitSeenDevices

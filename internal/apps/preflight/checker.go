@@ -21,6 +21,7 @@ type Config struct {
 	Instance *instance.Instance
 	Settings nodeconfig.Config
 	Cluster  *rollout.Cluster
+	Disks    Disks
 	// DryRun is [applier.Applier.DryRun].
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
 	// DryRunPod returns a pod as the API would admit it from a controller's service account.

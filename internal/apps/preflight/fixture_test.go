@@ -61,6 +61,7 @@ func servingNode(docs ...manifest.Document) *testNode {
 	n.Checker = New(Config{
 		Instance:  &instance.Instance{Root: "/nonexistent", Defaults: instance.DefaultsOf090},
 		Cluster:   withHolders(nil),
+		Disks:     testDisks{},
 		DryRun:    func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
 		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
 		OneWriter: func() bool { return true },

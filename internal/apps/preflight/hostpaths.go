@@ -6,12 +6,14 @@ import (
 	"slices"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 )
 
@@ -43,6 +45,12 @@ func (r *run) isMissing(ctx context.Context, path string) bool {
 	return !hostpaths.IsStandard(path) && r.Data.IsMissing(ctx, path)
 }
 
+// isCreatedOnDemand reports whether the node creates the path of a volume if that is missing.
+func isCreatedOnDemand(source *v1.HostPathVolumeSource) bool {
+	isAwaited := ptr.Deref(source.Type, v1.HostPathUnset) == v1.HostPathUnset && pathclass.IsSpecialFile(source.Path)
+	return !poddata.MustExist(source) && !isAwaited
+}
+
 // hostPathField returns the field of a workload that has the path of a hostPath volume, or "" if it has no such volume.
 func hostPathField(d manifest.Document, volume string) string {
 	pod, prefix := d.Pod()
@@ -65,7 +73,7 @@ func (r *run) mayCreate(path poddata.Location, user manifest.Key) bool {
 				return false
 			}
 			mounted := poddata.HostPath(m.Volume.HostPath.Path)
-			isCreated := !poddata.MustExist(m.Volume.HostPath) && path.Contains(mounted)
+			isCreated := isCreatedOnDemand(m.Volume.HostPath) && path.Contains(mounted)
 			return isCreated || (e.Document.Key != user && m.Writable && mounted != path && mounted.Contains(path))
 		})
 	})

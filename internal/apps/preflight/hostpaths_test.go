@@ -45,6 +45,9 @@ func TestHoldForAMissingHostPath(t *testing.T) {
 	for name, tc := range map[string]struct{ before, after, hook, want string }{
 		"a typo":                      {before: db(old), after: db(old, films), want: "db: /films does not exist"},
 		"the old pod serves":          {before: db(), after: strings.Replace(db(films), "mountPath", "readOnly: true, mountPath", 1)},
+		"a socket":                    {before: db(old), after: db(old, "HOST/api.sock"), want: "db: /api.sock does not exist"},
+		"a new workload serves it":    {before: db(old), after: db(old, "HOST/api.sock") + other("HOST")},
+		"a directory that is new":     {before: db(old), after: db(old, "HOST/new")},
 		"a path of the node":          {before: db(old), after: db(old, "/var/lib/kubelet/plugins/absent, type: Directory")},
 		"another volume creates it":   {before: db(old), after: db(old, films, "HOST/films/new, type: DirectoryOrCreate")},
 		"a new workload may":          {before: db(old), after: db(old, films) + other("HOST")},

@@ -152,6 +152,7 @@ func stages() [][]check {
 		{
 			{run: (*run).checkDataWaits},
 			{run: (*run).checkObstacles},
+			{run: (*run).checkDisks},
 			{run: (*run).warnOfHostPaths, first: true},
 		},
 		// A pull may take hours, so it follows all checks that need no image.

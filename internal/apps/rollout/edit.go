@@ -106,6 +106,11 @@ type Effect struct {
 	keepsImages bool
 }
 
+// StartsPods reports whether the workload gets a new pod as soon as the edit is applied.
+func (e Effect) StartsPods() bool {
+	return e.scalesUp || (e.Replaces && e.Document.Key.Kind != kindCronJob && !HasManualUpdates(e.Document.Object))
+}
+
 // Effects returns the documents whose pods the edit concerns, in any application.
 func (e Edit) Effects() []Effect {
 	edited := sets.New[manifest.Key]()

@@ -75,8 +75,8 @@ var rules = []rule{
 // Of returns the class of a path on any node. It takes the paths in a node's root directory for data; see [OnNode].
 func Of(name string) Class {
 	name = clean(name)
-	if ext := path.Ext(name); ext == ".sock" || ext == ".socket" {
-		return System // Manifests often mount a socket without its type.
+	if IsSocket(name) {
+		return System
 	}
 	for _, r := range rules {
 		if matches(name, r.patterns...) {
@@ -94,6 +94,31 @@ func OnNode(name, root string) Class {
 	}
 	return Of(name)
 }
+
+// sockets are the patterns of [path.Match] for well-known sockets whose names do not say what they are.
+var sockets = []string{
+	"/run/pcscd/pcscd.comm", "/run/postgresql/.s.PGSQL.*[0-9]", "/run/pulse/native", "/run/systemd/journal/dev-log",
+	"/run/systemd/notify", "/run/systemd/private", "/run/usbmuxd", "/tmp/.X11-unix/X*",
+	"/run/user/*/bus", "/run/user/*/pipewire-[0-9]", "/run/user/*/pulse/native", "/run/user/*/wayland-[0-9]",
+	// Elsewhere, a directory may have such a name.
+	"/run/*/socket", "/run/*/*_socket", "/run/*/*-sock", "/run/systemd/journal/socket",
+}
+
+// IsSocket reports whether a path has the name of a Unix socket. Manifests often mount a socket without its type.
+func IsSocket(name string) bool {
+	name = clean(name)
+	if ext := path.Ext(name); ext == ".sock" || ext == ".socket" {
+		return true
+	}
+	return !matches(name, "/run/media/") && slices.ContainsFunc(sockets, func(pattern string) bool {
+		isMatch, _ := path.Match(pattern, name) // The patterns are valid.
+		return isMatch
+	})
+}
+
+// IsSpecialFile reports whether a path is that of a device or a socket. A directory in its place would keep the host
+// from creating it.
+func IsSpecialFile(name string) bool { return IsSocket(name) || Of(name) == Device }
 
 // IsKernel reports whether a path is in one of the kernel's own trees.
 func IsKernel(name string) bool { return matches(clean(name), "/dev/", "/proc/", "/sys/") }

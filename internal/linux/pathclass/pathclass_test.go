@@ -26,6 +26,20 @@ func TestOnNode(t *testing.T) {
 	}
 }
 
+func TestIsSocket(t *testing.T) {
+	for want, paths := range map[bool]string{
+		true: `/var/run/docker.sock /srv/app/api.socket /var/run/dbus/system_bus_socket /run/avahi-daemon/socket /run/libvirt/libvirt-sock
+			/run/user/1000/pulse/native /run/user/1000/wayland-0 /tmp/.X11-unix/X0 /var/run/postgresql/.s.PGSQL.5432`,
+		false: `/run/dbus /run/app /run/app/sockets /srv/app/socket /srv/socks /run/media/socket /tmp/.X11-unix /run/user/1000/pulse`,
+	} {
+		for name := range strings.FieldsSeq(paths) {
+			if got := IsSocket(name); got != want {
+				t.Errorf("%s: got %t, want %t", name, got, want)
+			}
+		}
+	}
+}
+
 func TestUnknownRootDirectory(t *testing.T) {
 	if got := OnNode("/logs/app", ""); got != Data {
 		t.Errorf("got %s, want %s", got, Data)

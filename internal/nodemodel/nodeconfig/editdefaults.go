@@ -34,3 +34,8 @@ func (c Config) EnforcesOneWriter(in *instance.Instance) *bool {
 func (c Config) RejectsEmptySubPathVariables(in *instance.Instance) bool {
 	return ptr.Deref(c.StrictSubPathExpr, in.Defaults >= instance.DefaultsOf090)
 }
+
+// WaitsForDevices reports whether a container waits for a device that the node has never seen.
+func (c Config) WaitsForDevices(in *instance.Instance) bool {
+	return ptr.Deref(c.WaitForDevices, in.Defaults >= instance.DefaultsOf0110)
+}

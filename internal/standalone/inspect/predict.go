@@ -50,6 +50,7 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		Instance: in,
 		Settings: settings,
 		Cluster:  &rollout.Cluster{Client: client, PortConflicts: ports.Conflicts, NoLoadBalancer: !settings.Network.ServesLoadBalancers()},
+		Disks:    settings.Gate(in),
 		DryRun:   objects.DryRun,
 		DryRunPod: func(ctx context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
 			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})

@@ -147,11 +147,16 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	if source.Type != nil {
 		out.HostPathType = *source.Type
 	}
-	// A pod that requests mount propagation expects a mount to appear later, or creates that mount itself.
-	out.HostData = hostvolume.ClassOf(source).IsData() && !propagated(r.pod, r.volume.Name)
+	out.HostData = IsHostData(r.pod, r.volume)
 	out.BySubPath = bySubPath(r.pod, r.volume.Name)
 	out.FSGroup = nil
 	return r.confine(out), nil
+}
+
+// IsHostData returns [Volume.HostData] for a hostPath volume. A pod that requests mount propagation expects a mount to
+// appear later, or creates that mount itself.
+func IsHostData(pod *v1.Pod, volume *v1.Volume) bool {
+	return hostvolume.ClassOf(volume.HostPath).IsData() && !propagated(pod, volume.Name)
 }
 
 // confine prevents a pod from writing to the host, if [Host.Confine] is set.

@@ -1,7 +1,9 @@
 package nextstart
 
 import (
+	"path/filepath"
 	"slices"
+	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -10,18 +12,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
 // missingFiles checks the files of the host that a pod requires.
 func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
 	var obstacles []Obstacle
 	for _, v := range podvolumes.Used(pod) {
-		if v.HostPath != nil && poddata.MustExist(v.HostPath) && n.HostPathMissing(v.HostPath.Path) {
-			obstacles = append(obstacles, Obstacle{
-				Cause:          "the hostPath " + v.HostPath.Path + " does not exist, and volume " + v.Name + " needs it",
-				Remedy:         "correct the path, or create or mount it; after you plug a device in again, restart the pod",
-				HostPathVolume: v.Name,
-			})
+		for _, path := range n.requiredPaths(pod, v.Name, v.HostPath) {
+			if !n.HostPathMissing(path) {
+				continue
+			}
+			remedy := shellword.Remedy("correct the path, or create or mount it; after you plug a device in again, restart the pod")
+			if pathclass.IsSocket(path) {
+				remedy = "start the service that listens there, or correct the path; for a directory, set the type DirectoryOrCreate"
+			}
+			obstacles = append(obstacles, Obstacle{Cause: "the hostPath " + path + " does not exist, and volume " + v.Name + " needs it", Remedy: remedy, HostPathVolume: v.Name})
 		}
 	}
 	for _, profile := range seccompProfiles(pod) {
@@ -33,6 +39,37 @@ func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
 		}
 	}
 	return obstacles
+}
+
+// requiredPaths returns the paths without which a container does not start with a volume. source is nil unless that
+// is a hostPath.
+func (n Node) requiredPaths(pod *v1.Pod, volume string, source *v1.HostPathVolumeSource) []string {
+	if source == nil {
+		return nil
+	}
+	if poddata.MustExist(source) && n.HostPathMissing(source.Path) {
+		return []string{source.Path}
+	}
+
+	mounts := slices.DeleteFunc(poddata.Mounts(pod.Namespace, &pod.Spec), func(m poddata.Mount) bool { return m.Volume.HostPath == nil })
+	pathOf := func(m poddata.Mount) string { return filepath.Join(m.Volume.HostPath.Path, m.SubPath) }
+	var paths []string
+	for _, m := range mounts {
+		path := pathOf(m)
+		hasType := m.SubPath == "" && ptr.Deref(source.Type, v1.HostPathUnset) != v1.HostPathUnset
+		if m.Volume.Name != volume || hasType || !pathclass.IsSpecialFile(path) {
+			continue
+		}
+		// Another container of the pod may be the server.
+		mayListen := func(other poddata.Mount) bool {
+			return other.Container != m.Container && other.Writable && strings.HasPrefix(path, pathOf(other)+"/")
+		}
+		if isSocket := pathclass.IsSocket(path); (isSocket && !slices.ContainsFunc(mounts, mayListen)) || (!isSocket && n.AwaitsDevices) {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }
 
 // seccompProfiles returns the localhost profiles that apply to a pod's containers.

@@ -46,6 +46,8 @@ type Node struct {
 	CheckHandler func(name string) error
 	// HostPathMissing reports whether the path of a hostPath volume is known not to exist.
 	HostPathMissing func(path string) bool
+	// AwaitsDevices is whether a container waits for a missing device whose hostPath has no type.
+	AwaitsDevices bool
 	// ProfileDir is the directory of the localhost seccomp profiles.
 	ProfileDir string
 	// ProfileMissing reports whether a localhost seccomp profile is known not to exist.

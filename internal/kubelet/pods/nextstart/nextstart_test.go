@@ -81,6 +81,7 @@ func testNode(t *testing.T, value string) Node {
 			return nil
 		},
 		HostPathMissing: isGone,
+		AwaitsDevices:   true,
 		ProfileMissing:  isGone,
 		Status: func(types.UID) *observed.Status {
 			return &observed.Status{Containers: []observed.ContainerStatus{{Name: "c", ImageRef: "sha256:1"}}}
@@ -123,10 +124,15 @@ func TestObstacles(t *testing.T) {
 		"handler":         {spec: "runtimeClassName: kata", want: "has no handler kata"},
 		"program":         {spec: "runtimeClassName: broken", want: "its program is missing"},
 
-		"device":                {container: mount, spec: "volumes: [{name: v, hostPath: {path: /dev/gone, type: CharDevice}}]", want: "hostPath /dev/gone"},
-		"path that is created":  {container: mount, spec: "volumes: [{name: v, hostPath: {path: /gone, type: DirectoryOrCreate}}, {name: w, hostPath: {path: /gone}}]"},
-		"seccomp profile":       {spec: profile, want: "seccomp profile gone.json"},
-		"profile is overridden": {container: "securityContext: {seccompProfile: {type: RuntimeDefault}}", spec: profile},
+		"device":                  {container: mount, spec: "volumes: [{name: v, hostPath: {path: /dev/gone, type: CharDevice}}]", want: "hostPath /dev/gone"},
+		"device without a type":   {container: mount, spec: "volumes: [{name: v, hostPath: {path: /dev/gone}}]", want: "hostPath /dev/gone"},
+		"socket":                  {container: mount, spec: "volumes: [{name: v, hostPath: {path: /run/gone.sock}}]", want: "hostPath /run/gone.sock"},
+		"socket as a subPath":     {container: "volumeMounts: [{name: v, subPath: gone.sock}]", spec: "volumes: [{name: v, hostPath: {path: /run, type: Directory}}]", want: "hostPath /run/gone.sock"},
+		"socket of a sidecar":     {container: "volumeMounts: [{name: v, subPath: gone.sock}]", spec: "initContainers: [{name: i, image: app, volumeMounts: [{name: v}]}], volumes: [{name: v, hostPath: {path: /run}}]"},
+		"directory like a socket": {container: mount, spec: "volumes: [{name: v, hostPath: {path: /run/gone.sock, type: DirectoryOrCreate}}]"},
+		"path that is created":    {container: mount, spec: "volumes: [{name: v, hostPath: {path: /gone, type: DirectoryOrCreate}}, {name: w, hostPath: {path: /gone}}]"},
+		"seccomp profile":         {spec: profile, want: "seccomp profile gone.json"},
+		"profile is overridden":   {container: "securityContext: {seccompProfile: {type: RuntimeDefault}}", spec: profile},
 
 		"label":                  {spec: "nodeSelector: {zone: b}", want: "didn't match Pod's node affinity/selector"},
 		"sysctl":                 {spec: "securityContext: {sysctls: [{name: net.core.somaxconn, value: '1'}]}", want: "net.core.somaxconn"},

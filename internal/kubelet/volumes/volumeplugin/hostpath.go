@@ -16,11 +16,12 @@ import (
 )
 
 // A DevicePolicy says what happens to a container whose hostPath has no type, and names a device that is missing.
+// Except with IgnoreDevices, a container waits for a missing socket.
 type DevicePolicy int
 
 const (
 	// IgnoreDevices leaves the path to the runtime, which creates a directory there, as under upstream's kubelet. That
-	// directory then keeps the device from returning.
+	// directory then keeps the device or the socket from returning.
 	IgnoreDevices DevicePolicy = iota
 	// AwaitSeenDevices makes the container wait if the device has been there since the kubelet started. Otherwise
 	// the host may never have had it, and the container gets an empty directory of its pod.
@@ -49,8 +50,9 @@ func (h *Host) checkForPod(ctx context.Context, v *podvolumes.Volume) error {
 }
 
 // CheckHostPath repeats the checks of a hostPath or local volume, or of a subPath of it, for a container that is about
-// to start. A disk or a device may have gone since SetUp, and the runtime creates a path that is missing. If standIn is
-// not empty, the container must mount that in place of a missing device. The call may be concurrent with all others.
+// to start. A disk, a device or a socket may have gone since SetUp, and the runtime creates a path that is missing.
+// If standIn is not empty, the container must mount that in place of a missing device. The call may be
+// concurrent with all others.
 func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error) {
 	if v.Kind == podvolumes.Local {
 		return "", h.recheckLocal(ctx, v)
@@ -69,6 +71,9 @@ func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath 
 		return "", err
 	}
 
+	if h.isMissingSocket(path) {
+		return "", fmt.Errorf("the socket %s does not exist", path)
+	}
 	if !h.isMissingDevice(path) {
 		return "", nil
 	}
@@ -77,6 +82,19 @@ func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath 
 	}
 	standIn = filepath.Join(h.layout.Pod(v.PodUID), "missing-devices", v.Name)
 	return standIn, os.MkdirAll(standIn, 0o755)
+}
+
+// isMissingSocket reports whether a path does not exist, and has the name of a socket or has been a socket.
+func (h *Host) isMissingSocket(path string) bool {
+	if h.devices == IgnoreDevices {
+		return false
+	}
+	info, err := os.Stat(path)
+	if err == nil && info.Mode().Type() == fs.ModeSocket {
+		h.seenSockets.Store(path, true)
+	}
+	_, wasSeen := h.seenSockets.Load(path)
+	return errors.Is(err, fs.ErrNotExist) && (wasSeen || pathclass.IsSocket(path))
 }
 
 // isMissingDevice reports whether the policy applies to a path now. It remembers a device that is present.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -65,12 +66,16 @@ func TestMissingDevices(t *testing.T) {
 		path, subPath string
 		want          string
 	}{
-		"a cluster":        {IgnoreDevices, "/dev/absent", "", "starts"},
-		"a new node":       {AwaitDevices, "/dev/absent", "", "waits"},
-		"a subPath":        {AwaitDevices, "/dev", "absent", "waits"},
-		"a present device": {AwaitDevices, "/dev/null", "", "starts"},
-		"shared memory":    {AwaitDevices, "/dev/shm/absent", "", "starts"},
-		"an upgraded node": {AwaitSeenDevices, "/dev/absent", "", "starts on a stand-in"},
+		"a cluster":             {IgnoreDevices, "/dev/absent", "", "starts"},
+		"a new node":            {AwaitDevices, "/dev/absent", "", "waits"},
+		"a subPath":             {AwaitDevices, "/dev", "absent", "waits"},
+		"a present device":      {AwaitDevices, "/dev/null", "", "starts"},
+		"shared memory":         {AwaitDevices, "/dev/shm/absent", "", "starts"},
+		"a socket":              {AwaitSeenDevices, "/run/absent.sock", "", "waits"},
+		"a socket as a subPath": {AwaitDevices, "/run", "absent.sock", "waits"},
+		"a socket in a cluster": {IgnoreDevices, "/run/absent.sock", "", "starts"},
+		"a new directory":       {AwaitDevices, "/run/absent", "", "starts"},
+		"an upgraded node":      {AwaitSeenDevices, "/dev/absent", "", "starts on a stand-in"},
 	} {
 		h, v := New(Config{Dir: t.TempDir(), Devices: test.policy}), hostPath(test.path, v1.HostPathUnset)
 		_, err := h.SetUp(t.Context(), v)
@@ -85,6 +90,16 @@ func TestMissingDevices(t *testing.T) {
 		if got != test.want {
 			t.Errorf("%s: the container %s, want that it %s", name, got, test.want)
 		}
+	}
+}
+
+func TestContainerAwaitsASocketThatItHasSeen(t *testing.T) {
+	h, v := New(Config{Dir: t.TempDir(), Devices: AwaitDevices}), hostPath(filepath.Join(t.TempDir(), "control"), v1.HostPathUnset)
+	testkit.Must(t, unix.Mknod(v.HostPath, unix.S_IFSOCK|0o600, 0))
+	_, err := h.CheckHostPath(t.Context(), v, "")
+	testkit.Must(t, errors.Join(err, os.Remove(v.HostPath)))
+	if _, err := h.CheckHostPath(t.Context(), v, ""); err == nil {
+		t.Error("the container starts without its socket")
 	}
 }
 

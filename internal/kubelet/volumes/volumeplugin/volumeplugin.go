@@ -89,6 +89,7 @@ type Host struct {
 	deviceNodes sync.Map // the symlink of a raw block volume to the fs.FileInfo of its device; see hasSameDevice
 	devices     DevicePolicy
 	seenDevices sync.Map // has the paths of the hostPath devices that have existed; see isMissingDevice
+	seenSockets sync.Map // is the same for sockets
 	disks       *diskprobe.Inventory
 	diskRecords func(*v1.PersistentVolume) []localvolume.DiskRecord
 	schedule    WalkScheduler // may be nil

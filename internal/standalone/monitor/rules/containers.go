@@ -80,7 +80,7 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 	case w.Reason == reason.CreateContainerConfigError && reason.IsMayRunAsRoot(w.Message):
 		p.Hint = "set securityContext.runAsUser to a number other than 0, or remove runAsNonRoot"
 	case w.Reason == reason.CreateContainerConfigError && reason.IsAwaitingHostPath(w.Message):
-		p.Hint = "mount the disk or attach the device, and the container starts automatically; if it is gone for good, correct or remove the volume"
+		p.Hint = "mount the disk, attach the device or start the socket's service, and the container starts automatically; if it is gone for good, correct or remove the volume"
 	case w.Reason == reason.CreateContainerConfigError:
 		p.Hint = "create the ConfigMap or Secret that the pod refers to, or correct the pod's spec"
 	case w.Reason == reason.CreateContainerError:
