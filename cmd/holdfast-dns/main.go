@@ -15,7 +15,6 @@ import (
 	"runtime/debug"
 	"syscall"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/nodegroup"
 	"github.com/holdfast-dev/holdfast/internal/network/clusterdns/nameserver"
 )
 
@@ -67,11 +66,7 @@ func dropPrivileges(resolvConf string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	var groups []int
-	if nodegroup.IsMember() {
-		groups = []int{nodegroup.GID} // Forwarded queries are requests of the node.
-	}
-	if err := syscall.Setgroups(groups); err != nil {
+	if err := syscall.Setgroups(nil); err != nil {
 		return err
 	}
 	if err := syscall.Setgid(nobody); err != nil {

@@ -20,19 +20,7 @@ func testSuggestedQuota(t *testing.T, s *Server) {
 	ctx := t.Context()
 	client := clientFor(t, s.AdminConfig())
 	limited := limitedClient(t, s, namespace)
-	manager := accounts.New(client)
-
-	for role, want := range map[string]bool{"view": false, "edit": true, "cluster-admin": true} {
-		testkit.Until(t, "the verdict on the role "+role, func() bool {
-			got, err := manager.RoleWrites(ctx, role)
-			return err == nil && got == want
-		})
-	}
-	for account, want := range map[string]bool{"default": true, "other": false} {
-		if got, err := manager.ServiceAccountWrites(ctx, namespace, account); err != nil || got != want {
-			t.Errorf("service account %s: got %t, %v; want %t", account, got, err, want)
-		}
-	}
+	manager := accounts.New(client, "")
 
 	manifest, err := manager.SuggestQuota(ctx, namespace)
 	testkit.Must(t, err)
@@ -51,8 +39,6 @@ func testSuggestedQuota(t *testing.T, s *Server) {
 		job      = `{template: {spec: ` + pod + `}}`
 	)
 	specs := map[corev1.ResourceName]string{
-		"services.loadbalancers":  `{type: LoadBalancer, allocateLoadBalancerNodePorts: false, ports: [{port: 80}]}`,
-		"services.nodeports":      `{type: NodePort, ports: [{port: 80}]}`,
 		"services":                `{ports: [{port: 80}]}`,
 		"pods":                    fmt.Sprintf(pod, "Always"),
 		"count/pods":              fmt.Sprintf(pod, "Always"),
@@ -89,12 +75,10 @@ func testSuggestedQuota(t *testing.T, s *Server) {
 	testkit.Until(t, "the usage of every key", func() bool {
 		quota, err = quotas.Get(ctx, quota.Name, metav1.GetOptions{})
 		testkit.Must(t, err)
-		return len(quota.Status.Used) == len(quota.Spec.Hard) && isExceeded("services.nodeports")
+		return len(quota.Status.Used) == len(quota.Spec.Hard)
 	})
-	for key, limit := range quota.Spec.Hard {
-		if !limit.IsZero() {
-			testkit.Until(t, "the admission of "+string(key), func() bool { return create(key) == nil })
-		}
+	for key := range quota.Spec.Hard {
+		testkit.Until(t, "the admission of "+string(key), func() bool { return create(key) == nil })
 		quota.Spec.Hard[key] = resource.Quantity{}
 	}
 

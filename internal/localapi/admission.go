@@ -96,7 +96,9 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
-		custom("HoldfastPortChoices", func() (admission.Interface, error) { return &portChoicesPlugin{}, nil }),
+		custom("HoldfastLimitedUsers", func() (admission.Interface, error) {
+			return &limitedUsersPlugin{client: a.client, defaultLevel: s.cfg.Security.PodSecurity, definesClaim: s.definesClaim}, nil
+		}),
 		custom("HoldfastHelmRevisions", func() (admission.Interface, error) {
 			return &helmRevisionsPlugin{isManaged: s.isManagedRelease}, nil
 		}),

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
@@ -99,11 +100,14 @@ func (s *Server) AdmitAccount(r *http.Request, user authenticationv1.UserInfo) b
 	return err == nil && !s.revocations.Has(types.UID(user.UID))
 }
 
+// AccountProblems returns an error for each limited account that could become root on the host.
+func (s *Server) AccountProblems() []health.Problem { return s.guard.Problems() }
+
 // deleteRestoredAccounts deletes the revoked accounts that a restore has brought back, along with their bindings.
 // A webhook may reject that until its pod runs, so it retries until ctx is done.
 func (s *Server) deleteRestoredAccounts(ctx context.Context, client kubernetes.Interface) {
 	for attempt := 1; ; attempt++ {
-		err := accounts.New(client).RevokeAgain(ctx, s.revocations)
+		err := accounts.New(client, s.cfg.Security.PodSecurity).RevokeAgain(ctx, s.revocations)
 		if err == nil || !retry.Sleep(ctx, retry.Backoff(attempt, time.Second, time.Minute)) {
 			return
 		}

@@ -155,6 +155,8 @@ type Server struct {
 	keptPlaces binder.PlaceKeeper
 	// Set by ConnectCharts; may be nil.
 	isManagedRelease func(types.NamespacedName) bool
+	// Set by ConnectClaims; may be nil.
+	definesClaim ClaimDefinitions
 
 	cfg       Config
 	log       *slog.Logger
@@ -174,6 +176,7 @@ type Server struct {
 	// accounts lists the ServiceAccounts that "holdfast kubeconfig" has created.
 	accounts    corelisters.ServiceAccountNamespaceLister
 	revocations *accounts.Revocations
+	guard       *accounts.Guard
 
 	tokens     tokens
 	components componentAuth
@@ -205,6 +208,7 @@ func New(cfg Config) (*Server, error) {
 	setBookmarkInterval()
 	s := &Server{
 		cfg: cfg, log: cfg.Log, ready: make(chan struct{}), revocations: revocations,
+		guard:      accounts.NewGuard(cfg.Security.PodSecurity, cfg.Log),
 		dialed:     newClientConns(),
 		accepted:   newClientConns(),
 		components: newComponentAuth(),
@@ -290,6 +294,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 			return
 		}
 		a.bootstrapped.Store(true)
+		workers.Go(func() { s.guard.Run(workerCtx, a.client, a.informers) })
 		if err := controllers.Run(workerCtx); err != nil {
 			errs <- err
 		}

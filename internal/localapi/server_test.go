@@ -24,6 +24,7 @@ func start(t *testing.T, change func(*Config)) *Server {
 		t.Fatal(err)
 	}
 	s.ConnectCharts(isManagedRelease)
+	s.ConnectClaims(isOwnersClaim)
 	ctx, cancel := context.WithCancel(context.Background()) // t.Context ends before Cleanup
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -140,7 +141,11 @@ func TestAPI(t *testing.T) {
 		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
 		{"helm revisions", testHelmRevisions},
-		{"port choices", testPortChoices},
+		{"host ports", testHostPorts},
+		{"apply of the owner", testApplyPublishesNoForeignPort},
+		{"limited namespace", testLimitedNamespace},
+		{"claims of the owner", testOwnersClaims},
+		{"confined accounts", testConfinedAccounts},
 		{"entry limit", testEntryLimit},
 		{"event limit", testEventLimit},
 		{"privileged", testPrivileged},

@@ -118,6 +118,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 			NodeName:       cfg.Node.NodeName,
 			Services:       factory.Core().V1().Services(),
 			EndpointSlices: factory.Discovery().V1().EndpointSlices(),
+			Namespaces:     factory.Core().V1().Namespaces(),
 			Client:         s.client.CoreV1(),
 			Ports:          cfg.Ports,
 			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"syscall"
 
 	"k8s.io/client-go/kubernetes"
@@ -127,7 +128,7 @@ func (a *apiServer) add(g *rungroup.Group, status *control.StatusRegistry) {
 	}
 }
 
-// problems returns the problems of the API's addresses, certificates and store.
+// problems returns the problems of the API's addresses, certificates, store and accounts.
 func (a *apiServer) problems(node string) []health.Problem {
 	problems := a.addresses.Problems()
 	for _, err := range a.CertificateProblems() {
@@ -140,5 +141,5 @@ func (a *apiServer) problems(node string) []health.Problem {
 	if heavy := a.HeavyWrites(); heavy != nil {
 		problems = append(problems, *heavy)
 	}
-	return append(problems, a.RejectedEvents()...)
+	return slices.Concat(problems, a.RejectedEvents(), a.AccountProblems())
 }

@@ -120,6 +120,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 		}
 		api.ConnectCharts(s.charts.Manages)
 	}
+	api.ConnectClaims(s.definesClaim)
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
 		Recursive:  true,

@@ -13,17 +13,19 @@ import (
 
 // The cases in which a limited account gets another result in its namespace than the administrator's.
 const (
-	exceptRole       = "The role `edit` cannot write Roles, RoleBindings, quotas or cluster-wide objects, so it cannot install a chart that has them."
-	exceptHelmChart  = "The account can test the release of a HelmChart, but cannot upgrade it, roll it back or uninstall it."
-	exceptSameName   = "A HelmChart replaces the account's release of the same name, and its history, instead of upgrading it."
-	exceptUnread     = "If the account's `helm upgrade` renames a workload, the new pod can start before the old one has stopped, as in a cluster."
-	exceptConnection = "The node's own requests bypass the ports that the account publishes, and a HelmChart must name the account's Service with `.svc`."
-	exceptLimits     = "The size of the account's objects and the amount of its Events are limited."
+	exceptRole      = "The role `edit` cannot write Roles, RoleBindings, quotas or cluster-wide objects, so it cannot install a chart that has them."
+	exceptHelmChart = "The account can test the release of a HelmChart, but cannot upgrade it, roll it back or uninstall it."
+	exceptSameName  = "A HelmChart replaces the account's release of the same name, and its history, instead of upgrading it."
+	exceptUnread    = "If the account's `helm upgrade` renames a workload, the new pod can start before the old one has stopped, as in a cluster."
+	exceptPorts     = "The account can publish only the ports that you have listed, and no `externalIPs`."
+	exceptClaims    = "The account cannot delete a claim that your files or charts define, including the claims of their StatefulSets."
+	exceptName      = "A HelmChart that downloads from the account's Service must name that Service with `.svc`."
+	exceptLimits    = "The size of the account's objects and the amount of its Events are limited."
 )
 
 // colleagueExceptions has them in the order of the manual. TestColleague has a story for each of the first three.
 // The fourth is a race, and the guards of the others have tests of their own.
-var colleagueExceptions = []string{exceptRole, exceptHelmChart, exceptSameName, exceptUnread, exceptConnection, exceptLimits}
+var colleagueExceptions = []string{exceptRole, exceptHelmChart, exceptSameName, exceptUnread, exceptPorts, exceptClaims, exceptName, exceptLimits}
 
 func TestColleagueExceptionsAreInTheManual(t *testing.T) {
 	page, err := os.ReadFile("../../docs/install/api-access.md")

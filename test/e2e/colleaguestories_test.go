@@ -181,6 +181,18 @@ var colleagueStories = []colleagueStory{
 		},
 	}},
 
+	{name: "load-balancer", steps: []func(*colleague){
+		func(c *colleague) {
+			port := map[bool]string{false: "8101", true: "8102"}[c.isLimited]
+			c.kubectl("annotate", "namespace", c.namespace, "holdfast.dev/host-ports="+port)
+			chart := c.chart("{apiVersion: v1, kind: Service, metadata: {name: shop}, spec: {type: LoadBalancer, selector: {app: shop}, ports: [{port: " + port + "}]}}\n" +
+				server("shop", restrictedContainer, ""))
+			c.do("helm install --wait shop", chart)
+			c.do("helm upgrade --wait shop", chart)
+		},
+		func(c *colleague) { c.do("helm uninstall --wait shop") },
+	}},
+
 	{name: "role", exception: exceptRole, steps: []func(*colleague){
 		func(c *colleague) {
 			const role = "---\n{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: shop}}\n"

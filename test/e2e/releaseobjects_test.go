@@ -128,6 +128,10 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 		n.kubectl("scale", "deployment", "db", "--replicas=0")
 		n.kubectl("delete", "pvc", "db")
 		n.waitForFileProblem(health.HelmObjectMissing, "db.yaml", "PersistentVolumeClaim default/db", "backup")
+		n.awaitOutput("disks", "trash")
+		n.followRemedy(health.HelmObjectMissing, "")
+		n.write("db.yaml", annotated(n.inlineChart("renamed", db), "holdfast.dev/retry: again"))
+		n.awaitEnd(health.HelmObjectMissing, "")
 	})
 }
 

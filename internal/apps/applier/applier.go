@@ -215,6 +215,16 @@ func (a *Applier) Defines(key manifest.Key) bool {
 	return desired != nil && slices.ContainsFunc(desired.Documents, func(d manifest.Document) bool { return d.Key == key })
 }
 
+// Documents returns the documents of the desired state, which the caller must not modify. known is false before the
+// first Update. It is safe for concurrent use.
+func (a *Applier) Documents() (docs []manifest.Document, known bool) {
+	desired := a.desired.Load()
+	if desired == nil {
+		return nil, false
+	}
+	return desired.Documents, true
+}
+
 // Run reconciles from the first Update until ctx is done, and then returns nil.
 // It fails if the state file was written by a newer release.
 func (a *Applier) Run(ctx context.Context) error {

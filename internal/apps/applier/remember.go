@@ -16,7 +16,6 @@ import (
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/portchoice"
 )
 
 // restoreManager is the field manager of restored CA bundles. It stands in for their injector.
@@ -41,11 +40,6 @@ func addressesOf(service *unstructured.Unstructured) *addresses {
 		a.ClusterIPs, _, _ = unstructured.NestedStringSlice(spec, "clusterIPs")
 	}
 	a.HealthCheckNodePort, _ = spec["healthCheckNodePort"].(int64)
-
-	// The node would request a limited user's node port as an administrator, which makes that port trusted.
-	if portchoice.HasUntrustedNodePort(service) {
-		return a
-	}
 	for _, port := range mappings(spec["ports"]) {
 		if nodePort, ok := port["nodePort"].(int64); ok {
 			a.NodePorts[portKey(port)] = nodePort

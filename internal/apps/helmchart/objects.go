@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 // repairTimeout bounds the time for which the objects of one release can delay the other releases.
@@ -47,6 +48,15 @@ type missingObject struct {
 	err error
 	// cause is the message of err without secrets.
 	cause string
+}
+
+// Objects returns [Status.Objects] of all releases. It is safe for concurrent use.
+func (c *Controller) Objects() []manifest.Document {
+	var all []manifest.Document
+	for _, status := range *c.statuses.Load() {
+		all = append(all, status.Objects...)
+	}
+	return all
 }
 
 // syncObjects compares the applied revision with its objects, if one of them may be missing.
@@ -220,6 +230,10 @@ func (m missingObject) problem(doc manifest.Document) health.Problem {
 		}
 	case storesData(m.key):
 		p.Hint = "restore it from a backup; or, for a new and empty one, " + upgrade
+		if m.key.Kind == claimKind {
+			undelete := shellword.Command("holdfast disks undelete", m.key.Namespace+"/"+m.key.Name)
+			p.Hint = shellword.Remedyf("while its volume is in the trash, run %q and then %s; or ", undelete, upgrade) + p.Hint
+		}
 	default:
 		p.Hint = "to create it, " + upgrade + `; with "automaticRollback: true" in its configuration, the node does that by itself`
 	}

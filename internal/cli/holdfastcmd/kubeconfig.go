@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
@@ -24,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // defaultExpires is the default lifetime of a token.
@@ -36,6 +39,8 @@ const apiTimeout = 30 * time.Second
 type kubeconfigFlags struct {
 	user, role, namespace string
 	serviceAccount        string
+	ports                 string
+	allowRoot             bool
 	expires               time.Duration
 	server, file          string
 	list                  bool
@@ -63,11 +68,15 @@ neither flag it contains the administrator's credentials.
 If those have leaked, --replace-admin issues new ones and revokes all earlier
 ones. No container restarts, but open connections to the API are closed.
 
-The roles view, edit, admin and cluster-admin are the Kubernetes defaults. A user
-who can create pods (edit and above) can become root on this host, unless the
-namespace's label pod-security.kubernetes.io/enforce prevents it.`,
+The roles view, edit, admin and cluster-admin are the Kubernetes defaults. A role
+that writes is granted only in a namespace that enforces the Pod Security level
+baseline or more. The command labels the namespace if its workloads comply.
+There, the account may publish only the ports of the host that --ports lists.
+
+An account that writes anywhere else can become root on this host. It needs
+--allow-root, or the role cluster-admin in all namespaces.`,
 		Example: `  holdfast kubeconfig --user anna --file anna.kubeconfig           # can read everything except Secrets
-  holdfast kubeconfig --user ci --role edit --namespace web --expires 24h
+  holdfast kubeconfig --user ci --role edit --namespace web --ports 8080 --expires 24h
   holdfast kubeconfig --user anna --server edge.example.com        # by that name
   docker exec node holdfast kubeconfig --server "$(docker port node 6443)"
   holdfast kubeconfig --service-account web/deployer
@@ -97,6 +106,8 @@ namespace's label pod-security.kubernetes.io/enforce prevents it.`,
 	flags.StringVar(&f.role, "role", "view", "cluster role of the account: view, edit, admin, cluster-admin, or a custom one")
 	flags.StringVarP(&f.namespace, "namespace", "n", "", "namespace in which the role is bound (default all namespaces)")
 	flags.StringVar(&f.serviceAccount, "service-account", "", "existing service account, as NAMESPACE/NAME")
+	flags.StringVar(&f.ports, "ports", "", "ports of the host to add to those that the namespace's users may publish, such as 443,8000-8010")
+	flags.BoolVar(&f.allowRoot, "allow-root", false, "accept that the account can become root on this host, and label no namespace")
 	cli.DurationVar(flags, &f.expires, "expires", defaultExpires, "lifetime of the token, such as 24h")
 	flags.StringVar(&f.server, "server", "auto", "address or name by which the other host reaches the API, with or without a port; auto picks one that the API listens on")
 	flags.StringVarP(&f.file, "file", "f", "", "file to write, with mode 0600 (default standard output)")
@@ -121,7 +132,15 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 		need("role", "user"),
 		need("namespace", "user"),
 		need("expires", "user", "service-account"),
+		need("allow-root", "user", "service-account"),
+		need("ports", "namespace", "service-account"),
 		need("output", "list"),
+	}
+	if _, err := portlist.Parse(f.ports); err != nil {
+		errs = append(errs, fmt.Errorf("--ports: %w", err))
+	}
+	if namespace, name, _ := strings.Cut(f.serviceAccount, "/"); f.serviceAccount != "" && (namespace == "" || name == "") {
+		errs = append(errs, fmt.Errorf("--service-account %q: want NAMESPACE/NAME", f.serviceAccount))
 	}
 	if given("list") || given("revoke") || given("replace-admin") {
 		for _, flag := range []string{"server", "file"} {
@@ -157,7 +176,11 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	if err != nil {
 		return err
 	}
-	manager := accounts.New(client)
+	settings, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	manager := accounts.New(client, settings.Security.PodSecurity)
 	switch {
 	case f.list:
 		return listAccounts(ctx, cmd.OutOrStdout(), manager, f.format)
@@ -187,44 +210,63 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	current := admin.Contexts[admin.CurrentContext]
 	cluster.CertificateAuthorityData = admin.Clusters[current.Cluster].CertificateAuthorityData
 	userName, auth, err := f.credentials(ctx, cmd.ErrOrStderr(), manager, admin.AuthInfos[current.AuthInfo])
+	if _, isRoot := errors.AsType[*accounts.RootError](err); isRoot {
+		return fmt.Errorf("%w; give it a namespace of its own, or add --allow-root if you trust it with the host", err)
+	}
 	if err != nil {
 		return err
 	}
-	if err := f.write(cmd.OutOrStdout(), kubeconfig(report.Node, userName, f.namespace, cluster, auth)); err != nil {
+	if err := f.prepareNamespaces(ctx, cmd.ErrOrStderr(), manager); err != nil {
 		return err
 	}
-
-	// The kubeconfig works without a quota, so an error here does not fail the command.
-	switch quota, err := f.missingQuota(ctx, manager); {
-	case err != nil:
-		fmt.Fprintf(cmd.ErrOrStderr(), "Note: cannot check whether the namespace needs a ResourceQuota: %v.\n", err)
-	case quota != "":
-		fmt.Fprint(cmd.ErrOrStderr(), quotaNote, quota)
-	}
-	return nil
+	return f.write(cmd.OutOrStdout(), kubeconfig(report.Node, userName, f.namespace, cluster, auth))
 }
 
-const quotaNote = `Note: the namespace has no ResourceQuota, so this account can fill the node and publish ports of the host.
+const quotaNote = `Note: namespace %s has no ResourceQuota, so this account can fill the node.
 To prevent that, save this quota in the manifest directory. It also counts your own objects in the namespace, so raise a number if they need more.
 ---
-`
+%s`
 
-// missingQuota returns the manifest of a quota if the account can write to one namespace that has none.
-func (f *kubeconfigFlags) missingQuota(ctx context.Context, manager *accounts.Manager) (string, error) {
-	var writes bool
-	var err error
-	namespace, name, isServiceAccount := strings.Cut(f.serviceAccount, "/")
-	switch {
-	case isServiceAccount:
-		writes, err = manager.ServiceAccountWrites(ctx, namespace, name)
-	case f.namespace != "":
-		namespace = f.namespace
-		writes, err = manager.RoleWrites(ctx, f.role)
+// account returns the service account that the flags name. Both results are empty for the administrator.
+func (f *kubeconfigFlags) account() (namespace, name string) {
+	if f.user != "" {
+		return accounts.Namespace, f.user
 	}
-	if err != nil || !writes {
-		return "", err
+	namespace, name, _ = strings.Cut(f.serviceAccount, "/")
+	return namespace, name
+}
+
+// prepareNamespaces lists the ports of --ports where the account writes, and says what it can do there.
+func (f *kubeconfigFlags) prepareNamespaces(ctx context.Context, notes io.Writer, manager *accounts.Manager) error {
+	namespace, name := f.account()
+	if name == "" {
+		return nil
 	}
-	return manager.SuggestQuota(ctx, namespace)
+	writable, err := manager.WritableNamespaces(ctx, namespace, name)
+	if err != nil {
+		return err
+	}
+	ports, _ := portlist.Parse(f.ports) // validate has checked it
+	if len(ports) > 0 && len(writable) == 0 {
+		return errors.New("--ports has no effect, because the account has no role that writes in a single namespace")
+	}
+
+	for _, namespace := range writable {
+		if err := manager.AllowPorts(ctx, namespace, ports); err != nil {
+			return err
+		}
+		if !f.allowRoot {
+			fmt.Fprintf(notes, "Note: namespace %s enforces Pod Security, for your own pods too. Its users may publish only the ports that you list with --ports.\n", namespace)
+		}
+		quota, err := manager.SuggestQuota(ctx, namespace)
+		if err != nil {
+			return err
+		}
+		if quota != "" {
+			fmt.Fprintf(notes, quotaNote, namespace, quota)
+		}
+	}
+	return nil
 }
 
 // credentials returns the kubeconfig's user name and credentials.
@@ -236,24 +278,26 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, mana
 	if err := pki.CheckClock(time.Now()); err != nil {
 		return "", nil, err
 	}
-	var token accounts.Token
-	var err error
-	userName := f.user
-	if f.user != "" {
-		token, err = manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace}, f.expires)
-	} else {
-		namespace, name, ok := strings.Cut(f.serviceAccount, "/")
-		if !ok || namespace == "" || name == "" {
-			return "", nil, fmt.Errorf("--service-account %q: want NAMESPACE/NAME", f.serviceAccount)
-		}
-		userName = namespace + "-" + name
-		token, err = manager.Token(ctx, namespace, name, f.expires)
-	}
+	token, err := f.token(ctx, manager)
 	if err != nil {
 		return "", nil, err
 	}
+	userName := cmp.Or(f.user, strings.Replace(f.serviceAccount, "/", "-", 1))
 	fmt.Fprintf(notes, "Note: the token of %s expires on %s.\n", userName, token.Expires.UTC().Format(time.DateTime+" UTC"))
 	return userName, &clientcmdapi.AuthInfo{Token: token.Secret}, nil
+}
+
+// token returns a token of the account, once the account is confined or may be root.
+func (f *kubeconfigFlags) token(ctx context.Context, manager *accounts.Manager) (accounts.Token, error) {
+	if f.user != "" {
+		return manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace, AllowRoot: f.allowRoot}, f.expires)
+	}
+	namespace, name := f.account()
+	token, err := manager.Token(ctx, namespace, name, f.expires)
+	if err == nil && !f.allowRoot {
+		err = manager.Confine(ctx, namespace, name)
+	}
+	return token, err
 }
 
 // clusterEntry returns the kubeconfig's cluster for the value of --server.

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
-	"github.com/holdfast-dev/holdfast/internal/linux/nodegroup"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -106,8 +105,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		SilenceUsage:     true,
 		SilenceErrors:    true,
 		Args:             rejectUnknownCommand,
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			joinNodeGroup(cmd)
+		PersistentPreRunE: func(*cobra.Command, []string) error {
 			if g.rootDir == "" { // most likely an unset shell variable
 				return errors.New("--root-dir is empty: give the node's directory, or omit the flag")
 			}
@@ -131,15 +129,6 @@ containers and the real Kubernetes API, and no control plane to install.`,
 	cmd.SetFlagErrorFunc(explainFlagError)
 	addCommands(cmd, g)
 	return cmd
-}
-
-// joinNodeGroup makes the connections of a command and of its children count as the node's own, which no limited user's
-// Service answers. kubectl and helm are left out, because they must behave like the user's own copies.
-func joinNodeGroup(cmd *cobra.Command) {
-	if name := cmd.Name(); name != "kubectl" && name != "helm" {
-		// Only root may join. If the agent cannot, its Service proxy counts every connection of the host as the node's.
-		_ = nodegroup.Join()
-	}
 }
 
 // open returns the instance that the command acts on.

@@ -18,6 +18,13 @@ import (
 	"k8s.io/pod-security-admission/policy"
 )
 
+// IsLimited reports whether a namespace is one for limited users: its own label enforces "baseline" or more. The
+// node's default level does not count, because it also applies to the namespaces of the owner's operators.
+func IsLimited(namespace *corev1.Namespace) bool {
+	level, hasLabel := namespace.Labels[api.EnforceLevelLabel]
+	return hasLabel && level != string(api.LevelPrivileged)
+}
+
 // A Policy is the enforced level of each namespace.
 type Policy struct {
 	defaultLevel api.Level

@@ -1,6 +1,10 @@
 package workload
 
-import v1 "k8s.io/api/core/v1"
+import (
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+)
 
 // ClaimName returns the name of the PersistentVolumeClaim behind a volume of a pod, or "". The claim of a
 // generic ephemeral volume is named after the pod.
@@ -32,4 +36,10 @@ func Claims(pod *v1.Pod) []string {
 // PersistentClaims is like [Claims], without the claims of ephemeral volumes, which are deleted with their pod.
 func PersistentClaims(spec *v1.PodSpec) []string {
 	return Claims(&v1.Pod{Spec: v1.PodSpec{Volumes: spec.Volumes}})
+}
+
+// IsClaimOfTemplate reports whether a claim has a name that a StatefulSet derives from one of its claim templates.
+func IsClaimOfTemplate(claim, template, set string) bool {
+	ordinal, ok := strings.CutPrefix(claim, template+"-"+set+"-")
+	return ok && ordinal != "" && strings.Trim(ordinal, "0123456789") == ""
 }

@@ -16,8 +16,8 @@ const (
 	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
 	// ServicePortInUse means that another Service, a workload, a process or a firewall rule uses a Service's port.
 	ServicePortInUse Code = "ServicePortInUse"
-	// ServicePortUntrusted means that the node has tried to connect to a port of the host that a limited user has published.
-	ServicePortUntrusted Code = "ServicePortUntrusted"
+	// ServicePortNotListed means that a limited user has chosen a port that the namespace does not list, or an external IP, so it is not served.
+	ServicePortNotListed Code = "ServicePortNotListed"
 	// LoadBalancerContested means that another controller keeps overwriting the status of a LoadBalancer that the node serves.
 	LoadBalancerContested Code = "LoadBalancerContested"
 	// LoadBalancerIPUnavailable means that a LoadBalancer requests an address that the host does not have.

@@ -11,6 +11,8 @@ const (
 	StoreDiskFull Code = "StoreDiskFull"
 	// StoreWritesHeavy means that a client has written to the store at least ten times a minute for half an hour.
 	StoreWritesHeavy Code = "StoreWritesHeavy"
+	// AccountIsRoot means that an account of "holdfast kubeconfig" can become root on the host, although the owner has not allowed that.
+	AccountIsRoot Code = "AccountIsRoot"
 	// EventsRejected means that the API has rejected Events of a namespace's limited users within the last hour, because they wrote too many.
 	EventsRejected Code = "EventsRejected"
 	// NodeUpdateRejected means that the API rejects the kubelet's updates of its Node, usually

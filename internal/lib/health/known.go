@@ -4,6 +4,7 @@ package health
 
 var knownCodes = []Code{
 	APIServiceUnavailable,
+	AccountIsRoot,
 	AgentFailed,
 	AgentStopped,
 	AuditLogFailing,
@@ -127,7 +128,7 @@ var knownCodes = []Code{
 	SecretFileReadable,
 	SecretModified,
 	ServicePortInUse,
-	ServicePortUntrusted,
+	ServicePortNotListed,
 	ServiceRangeOverlaps,
 	ServiceRulesFailed,
 	ServiceWithoutEndpoints,

@@ -4,6 +4,9 @@
 // An account is a service account in a dedicated namespace with one binding to a cluster role; both
 // have the label holdfast.dev/account. Its credentials are expiring tokens, which deleting the
 // account invalidates. (A client certificate could not be revoked.)
+//
+// An account that writes must not become root on the host, unless the owner has allowed that. So it writes only in
+// namespaces that enforce the Pod Security level "baseline" or more (confine.go). A [Guard] keeps that true.
 package accounts
 
 import (
@@ -20,6 +23,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 
@@ -34,6 +38,8 @@ const (
 	accountLabel = "holdfast.dev/account"
 	// expiresKey is the annotation with the latest token expiry, in RFC 3339.
 	expiresKey = "holdfast.dev/expires"
+	// allowRootKey is the annotation of a service account that is "true" if [Account.AllowRoot] is set.
+	allowRootKey = "holdfast.dev/allow-root"
 	// bindingPrefix precedes the account's name in the name of its binding.
 	bindingPrefix = wellknown.AccountBindingPrefix
 )
@@ -50,7 +56,9 @@ type Account struct {
 	// Role is the name of a cluster role.
 	Role string `json:"role"`
 	// Namespace is where the role applies. It is empty for all namespaces.
-	Namespace string    `json:"namespace,omitempty"`
+	Namespace string `json:"namespace,omitempty"`
+	// AllowRoot is set if the owner accepts that the account can become root on the host.
+	AllowRoot bool      `json:"allowRoot,omitempty"`
 	Created   time.Time `json:"created,omitzero"`
 	// Expires is when the account's longest-lived token expires.
 	Expires time.Time `json:"expires,omitzero"`
@@ -59,6 +67,10 @@ type Account struct {
 // IsAccount reports whether Grant has created a service account.
 func IsAccount(sa *corev1.ServiceAccount) bool {
 	return sa.Namespace == Namespace && sa.Labels[accountLabel] != ""
+}
+
+func allowsRoot(account *corev1.ServiceAccount) bool {
+	return account.Annotations[allowRootKey] == "true"
 }
 
 // A Token is a credential.
@@ -70,13 +82,18 @@ type Token struct {
 // A Manager creates, lists and revokes accounts. It is safe for concurrent use.
 type Manager struct {
 	api kubernetes.Interface
+	// defaultLevel is the node's Pod Security level for namespaces without a label, or "".
+	defaultLevel string
 }
 
-// New returns a Manager. client must have an administrator's permissions.
-func New(client kubernetes.Interface) *Manager { return &Manager{client} }
+// New returns a Manager. client must have an administrator's permissions. defaultLevel is the node's setting
+// security.podSecurity, or "".
+func New(client kubernetes.Interface, defaultLevel string) *Manager {
+	return &Manager{client, defaultLevel}
+}
 
 // Grant returns a new token for an account, creating the account if needed. It rejects a change of
-// permissions, which would also apply to earlier tokens.
+// permissions, which would also apply to earlier tokens. It returns a [RootError] if it cannot confine the account.
 func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) (Token, error) {
 	if problems := validation.IsDNS1123Label(a.Name); len(problems) > 0 {
 		return Token{}, fmt.Errorf("account %q: %s", a.Name, strings.Join(problems, "; "))
@@ -85,6 +102,9 @@ func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) 
 		return Token{}, err
 	}
 	if err := m.check(ctx, a); err != nil {
+		return Token{}, err
+	}
+	if err := m.confineAccount(ctx, a); err != nil {
 		return Token{}, err
 	}
 
@@ -96,6 +116,12 @@ func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) 
 	_, err := m.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return Token{}, fmt.Errorf("create account %q: %w", a.Name, err)
+	}
+	if a.AllowRoot { // before the binding exists, at which the Guard would label the namespace
+		patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "true"}}}`, allowRootKey)
+		if _, err := m.api.CoreV1().ServiceAccounts(Namespace).Patch(ctx, a.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			return Token{}, fmt.Errorf("annotate account %q: %w", a.Name, err)
+		}
 	}
 	if err := m.bind(ctx, a); err != nil {
 		return Token{}, err
@@ -134,17 +160,17 @@ func (m *Manager) check(ctx context.Context, a Account) error {
 		isBound := old.Name == a.Name && old.Role != ""
 		hasOtherPermissions := old.Role != a.Role || old.Namespace != a.Namespace
 		if isBound && hasOtherPermissions {
-			return fmt.Errorf("account %q has role %s %s: revoke it first, or choose another name", a.Name, old.Role, describeScope(old))
+			return fmt.Errorf("account %q has role %s %s: revoke it first, or choose another name", a.Name, old.Role, describeScope(old.Namespace))
 		}
 	}
 	return nil
 }
 
-func describeScope(a Account) string {
-	if a.Namespace == "" {
+func describeScope(namespace string) string {
+	if namespace == "" {
 		return "in all namespaces"
 	}
-	return "in namespace " + a.Namespace
+	return "in namespace " + namespace
 }
 
 // bind gives an account its role, with a RoleBinding or, for all namespaces, a ClusterRoleBinding.
@@ -224,7 +250,7 @@ func (m *Manager) List(ctx context.Context) ([]Account, error) {
 
 	byName := map[string]Account{}
 	for _, item := range serviceAccounts.Items {
-		a := Account{Name: item.Name, Created: item.CreationTimestamp.Time}
+		a := Account{Name: item.Name, AllowRoot: allowsRoot(&item), Created: item.CreationTimestamp.Time}
 		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero if unknown
 		byName[a.Name] = a
 	}

@@ -35,7 +35,7 @@ func newManager(t *testing.T) (*Manager, *fake.Clientset) {
 		r.Status.ExpirationTimestamp = metav1.NewTime(now.Add(time.Duration(*r.Spec.ExpirationSeconds) * time.Second))
 		return true, r, nil
 	})
-	return New(api), api
+	return New(api, ""), api
 }
 
 func TestAccountLifecycle(t *testing.T) {
@@ -111,6 +111,7 @@ func TestGrantRejects(t *testing.T) {
 		"no namespace of this name": {Account{Name: "x", Role: "view", Namespace: "wbe"}, time.Hour, `namespace "wbe": not found`},
 		"another role":              {Account{Name: "ci", Role: "edit"}, time.Hour, `account "ci" has role view in all namespaces: revoke it first`},
 		"another place":             {Account{Name: "ci", Role: "view", Namespace: "web"}, time.Hour, "revoke it first"},
+		"all namespaces":            {Account{Name: "x", Role: "edit"}, time.Hour, "would be root on this host: the role edit writes in all namespaces"},
 		"a moment":                  {Account{Name: "x", Role: "view"}, time.Minute, "at least 10m0s"},
 		"a wrong name":              {Account{Name: "Anna B", Role: "view"}, time.Hour, `account "Anna B"`},
 	} {
@@ -143,7 +144,7 @@ func TestShortToken(t *testing.T) {
 func TestLeftoverBindingIsNotInherited(t *testing.T) {
 	k, api := newManager(t)
 	ctx := t.Context()
-	if _, err := k.Grant(ctx, Account{Name: "ci", Role: "edit"}, time.Hour); err != nil {
+	if _, err := k.Grant(ctx, Account{Name: "ci", Role: "edit", Namespace: "web"}, time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	if err := api.CoreV1().ServiceAccounts(Namespace).Delete(ctx, "ci", metav1.DeleteOptions{}); err != nil {

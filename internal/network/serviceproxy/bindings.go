@@ -49,22 +49,29 @@ type assignment struct {
 	conflicts []conflict
 	// shadowed are the served exposures whose port other software has begun to use. That software gets no traffic.
 	shadowed []conflict
+	// withheld are the exposures that get no port although it may be free.
+	withheld []candidate
 }
 
 // bind decides which exposures are served, and returns the next holds of the port registry. ports must be
-// sorted by oldestFirst.
+// sorted by oldestFirst. An exposure for which withholds is true takes no part.
 //
 // A port stays with its holder. A free port goes to the oldest Service, unless an occupant has it: a nat rule
 // would silently capture the occupant's traffic, that of the host's SSH server for example. If the occupant has
 // only an address that clients do not use, as systemd-resolved has 127.0.0.53, the Service is served on the
 // other addresses.
-func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold) (assignment, []portregistry.Hold) {
+func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold, withholds func(*servicePort, exposure) bool) (assignment, []portregistry.Hold) {
 	b := binder{
 		host: host, network: network, holds: holds, index: portregistry.NewIndex(holds),
 		hasCandidate: map[int]bool{}, bound: map[frontend]int{},
 	}
-	candidates := network.candidates(ports, holds, b.index)
-	for _, c := range candidates {
+	var candidates []candidate
+	for _, c := range network.candidates(ports, holds, b.index) {
+		if withholds(c.target, c.exposure) {
+			b.withheld = append(b.withheld, c)
+			continue
+		}
+		candidates = append(candidates, c)
 		b.hasCandidate[c.rank] = true
 	}
 

@@ -38,7 +38,7 @@ func TestBind(t *testing.T) {
 			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{frontend: tc.occupant, owner: "daemon", socket: true}}}
 			endpoint, _ := netip.ParseAddrPort(tc.endpoint)
 			port := &servicePort{exposures: []exposure{{frontend: tc.exposure}}, serving: []netip.AddrPort{endpoint}}
-			result, _ := bind([]*servicePort{port}, host, testNetwork, nil)
+			result, _ := bind([]*servicePort{port}, host, testNetwork, nil, Config{}.withholds)
 			var got []string
 			for _, b := range result.bindings {
 				got = append(got, fmt.Sprint(b.except))
@@ -69,7 +69,7 @@ func TestBindAfterAnotherService(t *testing.T) {
 	} {
 		a, b := &servicePort{exposures: []exposure{{frontend: tc.earlier}}}, &servicePort{exposures: []exposure{{frontend: tc.later}}}
 		a.service.Name, b.service.Name = "a", "b"
-		result, _ := bind([]*servicePort{a, b}, &hostState{addresses: addresses, published: addresses}, testNetwork, nil)
+		result, _ := bind([]*servicePort{a, b}, &hostState{addresses: addresses, published: addresses}, testNetwork, nil, Config{}.withholds)
 		got := fmt.Sprint(result.bindings[len(result.bindings)-1].except)
 		if len(result.conflicts) > 0 {
 			got = result.conflicts[0].message
@@ -92,9 +92,9 @@ func BenchmarkBind(b *testing.B) {
 				}
 				ports = append(ports, port)
 			}
-			_, holds := bind(ports, &hostState{}, testNetwork, nil)
+			_, holds := bind(ports, &hostState{}, testNetwork, nil, Config{}.withholds)
 			for b.Loop() {
-				bind(ports, &hostState{}, testNetwork, holds)
+				bind(ports, &hostState{}, testNetwork, holds, Config{}.withholds)
 			}
 		})
 	}

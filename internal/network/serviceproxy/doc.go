@@ -15,7 +15,6 @@
 // proxy adds no route and translates cluster IPs only for the node's own pods.
 //
 // Which Service gets a port of the host is decided in bindings.go, and recorded in package portregistry.
-// The node's own connections bypass the ports that limited users have chosen; see untrusted.go.
 //
 // A Proxy serves one IP family; a dual-stack node has two.
 //

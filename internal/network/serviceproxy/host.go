@@ -23,8 +23,6 @@ type hostState struct {
 	bridgeNetfilter bool
 	// liberalConntrack is whether the host has nf_conntrack_tcp_be_liberal set.
 	liberalConntrack bool
-	// recognizesNode is whether the firewall can tell the node's own connections from the host's others.
-	recognizesNode bool
 	// occupants are the sockets and nat rules of other software that use ports of the host.
 	occupants []occupant
 }

@@ -3,7 +3,6 @@ package serviceproxy
 import (
 	"fmt"
 	"net/netip"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -46,7 +45,7 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		problems = append(problems, p)
 	}
 
-	problems = append(problems, s.bypassProblems(time.Now())...)
+	problems = append(problems, s.unlistedProblems()...)
 
 	seen := map[types.NamespacedName]bool{}
 	for _, port := range s.sorted {

@@ -40,9 +40,10 @@ const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 type Config struct {
 	Network  Network
 	NodeName string
-	// Services and EndpointSlices are started by the caller, after New.
+	// Services, EndpointSlices and Namespaces are started by the caller, after New.
 	Services       coreinformers.ServiceInformer
 	EndpointSlices discoveryinformers.EndpointSliceInformer
+	Namespaces     coreinformers.NamespaceInformer
 	// Client writes events and the status of LoadBalancer Services.
 	Client corev1client.CoreV1Interface
 	// Ports records which Services hold ports of the host, and which ports are held by workloads.
@@ -100,8 +101,13 @@ func New(cfg Config) (*Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	namespaces, err := cfg.Namespaces.Informer().AddEventHandler(handler(func(_, _ *v1.Namespace) { p.changed.Notify() }))
+	if err != nil {
+		return nil, err
+	}
 	cfg.Ports.Subscribe(p.changed)
-	p.handlers = []cache.DoneChecker{services.HasSyncedChecker(), endpointSlices.HasSyncedChecker()}
+	p.handlers = []cache.DoneChecker{services.HasSyncedChecker(), endpointSlices.HasSyncedChecker(), namespaces.HasSyncedChecker()}
 	return p, nil
 }
 

@@ -27,9 +27,6 @@ import (
 //
 // The chain of a port without endpoints is empty. Its packets reach no pod, and
 // the filter table or a closed port of the host rejects them.
-//
-// The node's own connections pass through OWNEXT, OWNPORTS and OWNDENY instead of EXT, PORTS and DENY, and then
-// through BYPASS; see untrusted.go.
 var (
 	natPrerouting  = chain{"nat", "PRE"}
 	natOutput      = chain{"nat", "OUT"}
@@ -38,24 +35,16 @@ var (
 	filterOutput   = chain{"filter", "OUTPUT"}
 	filterForward  = chain{"filter", "FORWARD"}
 
-	clusterIPs = chain{"nat", "VIPS"}
-	masquerade = chain{"nat", "MASQ"}
-	bypassed   = chain{"nat", "BYPASS"}
-	allow      = chain{"filter", "ALLOW"}
-
-	publicEntry = entry{chain{"nat", "EXT"}, chain{"nat", "PORTS"}, chain{"filter", "DENY"}}
-	ownEntry    = entry{chain{"nat", "OWNEXT"}, chain{"nat", "OWNPORTS"}, chain{"filter", "OWNDENY"}}
+	clusterIPs  = chain{"nat", "VIPS"}
+	externalIPs = chain{"nat", "EXT"}
+	hostPorts   = chain{"nat", "PORTS"}
+	masquerade  = chain{"nat", "MASQ"}
+	deny        = chain{"filter", "DENY"}
+	allow       = chain{"filter", "ALLOW"}
 )
 
-// An entry has the chains through which one kind of client reaches the exposures.
-type entry struct{ externalIPs, hostPorts, deny chain }
-
 // sharedChains are the chains whose content depends on all Services.
-var sharedChains = []chain{
-	clusterIPs, masquerade, bypassed, allow,
-	publicEntry.externalIPs, publicEntry.hostPorts, publicEntry.deny,
-	ownEntry.externalIPs, ownEntry.hostPorts, ownEntry.deny,
-}
+var sharedChains = []chain{clusterIPs, externalIPs, hostPorts, masquerade, deny, allow}
 
 const (
 	dnsPort = 53
@@ -204,8 +193,14 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		r.add(natOutput, "-d ::1 -j RETURN")
 	}
 
-	n.addOutputRules(r, host)
-	n.addEntryRules(r, natPrerouting, filterForward, "", publicEntry)
+	for _, c := range []chain{natPrerouting, natOutput} {
+		r.add(c, "%s", n.jump(externalIPs))
+		r.add(c, "-m addrtype --dst-type LOCAL %s", n.jump(hostPorts))
+	}
+
+	for _, c := range []chain{filterOutput, filterForward} {
+		r.add(c, "-m conntrack --ctstate NEW %s", n.jump(deny))
+	}
 	r.add(filterForward, "-m conntrack --ctstate DNAT %s", n.jump(allow))
 
 	if !n.isIPv6() {
@@ -225,31 +220,6 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	}
 	r.add(natPostrouting, "-m conntrack --ctstate DNAT %s", n.jump(masquerade))
 	return r
-}
-
-// addOutputRules adds the rules that lead the connections of the host's processes to the exposures. If the
-// firewall cannot recognize the node's connections, all connections count as the node's.
-func (n Network) addOutputRules(r ruleset, host *hostState) {
-	own := ""
-	if host.recognizesNode {
-		own = ownConnection + " "
-	}
-	n.addEntryRules(r, natOutput, filterOutput, own, ownEntry)
-	r.add(natOutput, "%s%s", own, n.jump(bypassed))
-	if !host.recognizesNode {
-		return
-	}
-
-	r.add(natOutput, "%s-j RETURN", own)
-	r.add(filterOutput, "-m conntrack --ctstate NEW %s-j RETURN", own)
-	n.addEntryRules(r, natOutput, filterOutput, "", publicEntry)
-}
-
-// addEntryRules adds the jumps to the chains of an entry. match selects the clients: it is empty, or ends in a space.
-func (n Network) addEntryRules(r ruleset, nat, filter chain, match string, e entry) {
-	r.add(nat, "%s%s", match, n.jump(e.externalIPs))
-	r.add(nat, "%s-m addrtype --dst-type LOCAL %s", match, n.jump(e.hostPorts))
-	r.add(filter, "-m conntrack --ctstate NEW %s%s", match, n.jump(e.deny))
 }
 
 // portRules are the rules of one Service port. They are cached, so that a sync
@@ -336,12 +306,7 @@ func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portR
 
 // addBinding adds the rules that lead the traffic of a binding to target, the chain that picks an endpoint.
 func (n Network) addBinding(r ruleset, b binding, target chain) {
-	n.addToEntry(r, publicEntry, b, target)
-	if b.untrusted {
-		addBypassCounter(r, b)
-	} else {
-		n.addToEntry(r, ownEntry, b, target)
-	}
+	n.addFrontend(r, b, target)
 
 	for _, endpoint := range b.target.external {
 		if n.PodSubnet.Contains(endpoint.Addr()) {
@@ -353,13 +318,13 @@ func (n Network) addBinding(r ruleset, b binding, target chain) {
 	}
 }
 
-// addToEntry adds the rules of a binding to the chains of one entry.
-func (n Network) addToEntry(r ruleset, e entry, b binding, target chain) {
-	from := e.hostPorts
+// addFrontend adds the rules that match the clients of a binding.
+func (n Network) addFrontend(r ruleset, b binding, target chain) {
+	from := hostPorts
 	if b.addr.IsValid() {
-		from = e.externalIPs
+		from = externalIPs
 		if len(b.target.external) == 0 || b.target.clients.restricted {
-			r.add(e.deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
+			r.add(deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
 		}
 	}
 
@@ -388,18 +353,6 @@ func (n Network) addToEntry(r ruleset, e entry, b binding, target chain) {
 	}
 
 	admit(b.match(), target)
-}
-
-// addBypassCounter adds a rule that only counts the node's connections to an untrusted binding.
-func addBypassCounter(r ruleset, b binding) {
-	for _, addr := range b.except {
-		r.add(bypassed, "%s -j RETURN", frontend{b.protocol, addr, b.port}.match())
-	}
-	match := b.match()
-	if !b.addr.IsValid() {
-		match += " -m addrtype --dst-type LOCAL"
-	}
-	r.add(bypassed, "%s %s -j RETURN", match, b.target.comment())
 }
 
 func (f frontend) match() string {

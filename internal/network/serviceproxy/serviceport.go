@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/proxy"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/portchoice"
+	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 )
 
 // portInfo is what the change tracker stores for a port of a Service.
@@ -25,7 +25,7 @@ type portInfo struct {
 	hostBalanced bool
 	pin          pin
 	clients      clients
-	untrusted    portchoice.Untrusted
+	unchecked    portlist.Unchecked
 }
 
 func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
@@ -37,7 +37,7 @@ func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *pro
 		hostBalanced:        c.isHostBalanced(service),
 		pin:                 c.pin(service),
 		clients:             c.Network.clients(service),
-		untrusted:           portchoice.Of(service, port),
+		unchecked:           portlist.UncheckedIn(service, port),
 	}
 }
 
@@ -59,8 +59,7 @@ type exposure struct {
 	frontend
 	// loadBalancer is whether the Service's load balancer status depends on it.
 	loadBalancer bool
-	// untrusted is set if a limited user has chosen it. The node's own connections then bypass it.
-	untrusted bool
+	condition    condition
 }
 
 // A servicePort is one port of a Service with its endpoints. It is immutable.
@@ -95,11 +94,12 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, clients: info.clients, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, untrusted: info.untrusted.NodePort})
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, condition: listedIf(info.unchecked.NodePort)})
 	}
 
 	balanced := func(addr netip.Addr) exposure {
-		return exposure{frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, untrusted: info.untrusted.LoadBalancer}
+		isUnchecked := info.unchecked.Port || info.unchecked.LoadBalancer
+		return exposure{frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, condition: listedIf(isUnchecked)}
 	}
 	switch {
 	case !info.hostBalanced:
@@ -116,7 +116,11 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 
 	s.hostBalanced = info.hostBalanced
 	for _, ip := range info.ExternalIPs() {
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, untrusted: info.untrusted.ExternalIPs})
+		e := exposure{frontend: frontend{protocol, toAddr(ip), port}, condition: listedIf(info.unchecked.Port)}
+		if info.unchecked.ExternalIPs {
+			e.condition = never
+		}
+		s.exposures = append(s.exposures, e)
 	}
 
 	cluster, local, _, _ := proxy.CategorizeEndpoints(endpoints, info, nodeName, nil)

@@ -39,10 +39,6 @@ type syncer struct {
 	// natOccupants are the host ports that the nat rules of other software use, as of the last inspection.
 	natOccupants []occupant
 	sockets      socketScan
-	// bypasses has the untrusted frontends to which the node has tried to connect, as of the last socket scan.
-	bypasses map[frontend]bypass
-	// errRecognize is the reason for which host.recognizesNode is not set.
-	errRecognize error
 	// loopbackAllowed is whether route_localnet has been set since the last inspection.
 	loopbackAllowed bool
 	// bridgeIndex is the interface to which host.bridgeNetfilter applies.
@@ -67,11 +63,6 @@ func newSyncer(cfg Config) *syncer {
 // and the bridge's settings.
 func (s *syncer) inspect(ctx context.Context) error {
 	network := s.cfg.Network
-	if !s.host.recognizesNode {
-		s.errRecognize = network.checkOwnConnections(ctx)
-		s.host.recognizesNode = s.errRecognize == nil
-	}
-
 	tables, err := network.listTables(ctx, &s.tables)
 	if err != nil {
 		return err
@@ -205,7 +196,6 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 			return err
 		}
 		s.sockets.at = time.Now()
-		s.readBypasses(ctx)
 	}
 
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
@@ -227,7 +217,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 // assign decides which exposures are served. No pod can get a port between that decision and its record.
 func (s *syncer) assign() {
 	s.cfg.Ports.Update(func(holds []portregistry.Hold) []portregistry.Hold {
-		s.assignment, holds = bind(s.sorted, &s.host, s.cfg.Network, holds)
+		s.assignment, holds = bind(s.sorted, &s.host, s.cfg.Network, holds, s.cfg.withholds)
 		return holds
 	})
 }
@@ -296,6 +286,11 @@ func (s *syncer) outcome() outcome {
 	for _, c := range s.conflicts {
 		if c.loadBalancer {
 			o.balanced[c.service] = nil
+		}
+	}
+	for _, c := range s.withheld {
+		if c.loadBalancer {
+			o.balanced[c.target.service] = nil
 		}
 	}
 	return o

@@ -1,0 +1,133 @@
+//go:build full
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
+)
+
+// TestLimitedAccountGetsNothingOfTheHost follows a CI account in the namespace "default" of a node with default settings.
+func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	ci := &colleague{node: n, namespace: "default", kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
+	grant := "holdfast kubeconfig --user ci --role edit --namespace default --ports 8101 --server " + n.report().API + " --file " + ci.kubeconfig
+
+	apply := func(docs string) (string, error) {
+		return n.run(docs, kubectlBin, "--kubeconfig", ci.kubeconfig, "apply", "-f", "-")
+	}
+	mustApply := func(docs string) {
+		if out, err := apply(docs); err != nil {
+			n.t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	rejection := func(docs, want string) string {
+		out, err := apply(docs)
+		if err == nil || !strings.Contains(out, want) {
+			n.t.Fatalf("got %v, want a rejection with %q:\n%s", err, want, out)
+		}
+		return out
+	}
+	balancer := func(name string, port int, more string) string {
+		return fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: %d, targetPort: 8080}], %s}}\n",
+			name, port, more)
+	}
+	onHost := server("tool", "", "volumes: [{name: data, hostPath: {path: "+t.TempDir()+"}}]")
+
+	n.subtest("an account that would be root is rejected", func(*testing.T) {
+		n.kubectlIn(onHost, "create", "-f", "-")
+		n.fails(grant, "would be root on this host: Deployment default/tool violates")
+		n.fails("holdfast kubeconfig --user ci --role edit", "--allow-root")
+		n.holdfast("kubeconfig", "--user", "reader")
+		n.kubectl("delete", "deployment", "tool", "--cascade=foreground")
+	})
+
+	n.subtest("the account deploys on a listed port", func(t *testing.T) {
+		n.mustShell(grant)
+		ci.awaitUser("kubectl get serviceaccount default")
+		rejection(backendPod("web", "web", "hostNetwork: true,"), "violates PodSecurity")
+		mustApply(backendPod("web", "web", "") + balancer("web", 8101, ""))
+		n.eventually("the port is served", w.host.serves("127.0.0.1:8101", "web"))
+		if port := n.getService("web").Spec.Ports[0].NodePort; port != 0 {
+			t.Errorf("got the node port %d", port)
+		}
+		out, _ := n.try("dashboard", "--port", "8101")
+		n.contains(out, "has published that port")
+	})
+
+	n.subtest("the rejection has the command that allows a port", func(*testing.T) {
+		rejection(balancer("second", 8101, "externalIPs: [192.0.2.9]"), "spec.externalIPs")
+		_, command, _ := strings.Cut(rejection(balancer("second", 8102, ""), "port 8102"), `the owner runs "`)
+		command, _, _ = strings.Cut(command, `"`)
+		n.mustShell(command)
+		mustApply(balancer("second", 8102, ""))
+		n.eventually("the port is served", w.host.serves("127.0.0.1:8102", "web"))
+	})
+
+	n.subtest("the node restores the owner's Service without the account's port", func(t *testing.T) {
+		n.write("site.yaml", strings.Replace(balancer("site", 8103, ""), "{port:", "{name: a, port:", 1))
+		n.eventually("the port is served", w.host.serves("127.0.0.1:8103", "web"))
+		ci.do("kubectl patch service site --patch", `{"spec": {"type": "ClusterIP", "ports": [{"name": "b", "port": 8104}]}}`)
+		n.awaitOutput("kubectl get service site", "LoadBalancer")
+		if ports := n.getService("site").Spec.Ports; len(ports) != 1 {
+			t.Errorf("got the ports %v", ports)
+		}
+	})
+
+	n.subtest("a stored port that was not checked is served once it is listed", func(*testing.T) {
+		n.kubectlIn(balancer("stored", 8105, ""), "create", "-f", "-")
+		n.kubectl("annotate", "service", "stored", portlist.UncheckedAnnotation+"=all")
+		n.awaitProblem(health.ServicePortNotListed, "stored")
+		n.eventually("the port is closed", w.host.refuses("tcp", "127.0.0.1:8105"))
+		n.eventually("the owner's port is served", w.host.serves("127.0.0.1:8103", "web"))
+		n.repair(health.ServicePortNotListed, "stored")
+		n.eventually("the port is served", w.host.serves("127.0.0.1:8105", "web"))
+	})
+
+	n.subtest("the account deletes only its own claims", func(t *testing.T) {
+		set := demoWorkload("StatefulSet", "db", "volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]",
+			demoImage, "serve", mountsData, "")
+		n.write("files.yaml", claimOf("file", "1Mi")+set)
+		n.write("shop.yaml", n.inlineChart("shop", claimOf("chart", "1Mi")))
+		n.awaitState("files", "Good", "")
+		n.awaitState("shop", "Good", "")
+
+		ci.do("kubectl annotate pvc chart meta.helm.sh/release-name-")
+		for _, command := range []string{"helm uninstall shop", "kubectl delete pvc file", "kubectl delete pvc chart", "kubectl delete pvc data-db-0"} {
+			if out, err := ci.asUser(command); err == nil {
+				t.Errorf("%s succeeds: %s", command, out)
+			}
+		}
+		n.prints("chart data-db-0 file", "get", "pvc", "-o", "jsonpath={.items[*].metadata.name}{..deletionTimestamp}")
+
+		mustApply(claimOf("own", "1Mi"))
+		ci.do("kubectl delete pvc own")
+		mustApply(strings.ReplaceAll(strings.Replace(set, "spec: {", "spec: {persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}, ", 1), ": db", ": own"))
+		ci.awaitUser("kubectl get pvc data-own-0 -o yaml", "kind: StatefulSet")
+		ci.do("kubectl delete statefulset own")
+		n.awaitAbsent("pvc/data-own-0")
+
+		// The node prunes a claim that has no volume.
+		n.write("files.yaml", set)
+		n.awaitAbsent("pvc/file")
+	})
+
+	n.subtest("an account that has become root is an error", func(*testing.T) {
+		n.kubectl("label", "--overwrite", "namespace", "default", "pod-security.kubernetes.io/enforce=privileged")
+		n.repair(health.AccountIsRoot, "ci")
+		n.eventually("the account is revoked", func() error {
+			if _, err := ci.asUser("kubectl get pods"); err == nil {
+				return errors.New("it lists pods")
+			}
+			return nil
+		})
+	})
+}
