@@ -95,6 +95,9 @@ func thaw(t *testing.T, archive, version string) frozenHost {
 			h.states[name] = state
 		}
 	}
+	if version == "v0.3.0" || version == "v0.4.0" {
+		delete(h.states, "failed-chart") // they stored no state for it, so its trial begins again, and takes 90 s
+	}
 	testkit.Must(t, h.Boot(t.Context()))
 	return h
 }
@@ -147,7 +150,7 @@ func (h frozenHost) wantEverything() {
 	if err := await(h.checkStates); err != nil {
 		h.t.Fatal(err)
 	}
-	if _, ok := h.states["failed-chart"]; ok {
+	if _, ok := h.states["chart"]; ok {
 		h.wantNoPassword()
 	}
 }
