@@ -62,7 +62,9 @@ func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
 			row.Node = v.Mounts[0].NodeName
 		}
 		if g := v.Growth; g != nil {
-			row.Growth = formatGrowth(g.BytesPerSecond)
+			if g.BytesPerSecond != nil {
+				row.Growth = formatGrowth(*g.BytesPerSecond)
+			}
 			if g.TimeUntilFull != nil {
 				row.untilFull = g.TimeUntilFull.Duration
 			}

@@ -184,8 +184,8 @@ method by which usage was measured:
 The age is that of the measurement; "stale" means that the last attempt failed
 or is hanging. Kind and method are unknown on nodes that run another kubelet.
 
-For a persistent volume, GROWTH is the change that has lasted throughout the last
-15 minutes or the --window, and FULL-IN is how long its space lasts at that rate.
+For a persistent volume, GROWTH is its trend in the last hour or the --window,
+and FULL-IN is how long its space lasts. A dash means that there is no trend.
 
 With --claims, or for a user who is not authorized to query kubelets, it shows
 the persistent volumes known to Holdfast's metrics server. That is one request

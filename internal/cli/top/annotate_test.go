@@ -131,7 +131,7 @@ func TestAnnotatedVolumesAndNodes(t *testing.T) {
 	scope := Scope{Node: "a"}
 	r := reportOf(t, scope)
 	volume := v1alpha1.VolumeMetrics{ObjectMeta: inDefault("data-db")}
-	volume.Growth = &v1alpha1.Growth{BytesPerSecond: 1 << 20, TimeUntilFull: &metav1.Duration{Duration: 170 * time.Minute}}
+	volume.Growth = &v1alpha1.Growth{BytesPerSecond: new(float64(1 << 20)), TimeUntilFull: &metav1.Duration{Duration: 170 * time.Minute}}
 	if err := metricsServer(t, "/volumemetrics?fieldSelector=spec.nodeName%3Da", volume).AnnotateVolumes(t.Context(), r, scope); err != nil {
 		t.Fatal(err)
 	}
@@ -142,21 +142,21 @@ func TestAnnotatedVolumesAndNodes(t *testing.T) {
 		"default web config 4.0Ki 100Gi [----------] 0% - -")
 
 	node := v1alpha1.NodeUsage{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
-	node.Filesystem = &v1alpha1.Filesystem{Growth: &v1alpha1.Growth{BytesPerSecond: -1}}
+	node.Filesystem = &v1alpha1.Filesystem{Growth: &v1alpha1.Growth{BytesPerSecond: new(-1.0)}}
 	if err := metricsServer(t, "/nodeusages?details=true&fieldSelector=metadata.name%3Da", node).AnnotateNodes(t.Context(), r, scope); err != nil {
 		t.Fatal(err)
 	}
 	expectTable(t, func(b *bytes.Buffer) error { return PrintNodes(b, r.Nodes, cli.Table) },
 		"NODE CPU CPU% MEMORY MEMORY% DISK SIZE FULL GROWTH FULL-IN",
-		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% -3.5Ki/h never")
+		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% -3.5Ki/h -")
 
-	node.Filesystem.Growth.BytesPerSecond = 1 // growing, but without a forecast
+	node.Filesystem.Growth = &v1alpha1.Growth{} // no trend
 	if err := metricsServer(t, "/nodeusages?details=true&fieldSelector=metadata.name%3Da", node).AnnotateNodes(t.Context(), r, scope); err != nil {
 		t.Fatal(err)
 	}
 	expectTable(t, func(b *bytes.Buffer) error { return PrintNodes(b, r.Nodes, cli.Table) },
 		"NODE CPU CPU% MEMORY MEMORY% DISK SIZE FULL GROWTH FULL-IN",
-		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% +3.5Ki/h -")
+		"a 1500m 37% 3.0Gi 75% 60Gi 100Gi [######----] 60% - -")
 }
 
 func TestWithoutMetricsServer(t *testing.T) {
@@ -206,7 +206,7 @@ func TestSparkline(t *testing.T) {
 
 func TestNoForecastAtTheSize(t *testing.T) {
 	for _, rate := range []float64{0, 1 << 20} {
-		if got := growthCells(&v1alpha1.Growth{BytesPerSecond: rate, TimeUntilFull: &metav1.Duration{}})[1].text; got != "-" {
+		if got := growthCells(&v1alpha1.Growth{BytesPerSecond: &rate, TimeUntilFull: &metav1.Duration{}})[1].text; got != "-" {
 			t.Errorf("at %v bytes a second: got the forecast %q", rate, got)
 		}
 	}

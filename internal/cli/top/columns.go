@@ -111,22 +111,18 @@ func growthCells(g *v1alpha1.Growth) []cell {
 	if g == nil {
 		return cells
 	}
-	sign := "+"
-	if g.BytesPerSecond < 0 {
-		sign = "-"
+	if rate := g.BytesPerSecond; rate != nil {
+		sign := "+"
+		if *rate < 0 {
+			sign = "-"
+		}
+		bytesPerHour := min(math.Abs(*rate)*3600, 1<<63)
+		cells[0].text = sign + cli.Size(uint64(bytesPerHour)) + "/h"
 	}
-	bytesPerHour := min(math.Abs(g.BytesPerSecond)*3600, 1<<63)
-	cells[0].text = sign + cli.Size(uint64(bytesPerHour)) + "/h"
-
-	// A growing volume may have no forecast yet, which does not mean that it will never be full.
-	switch {
-	case g.TimeUntilFull != nil && g.TimeUntilFull.Duration == 0:
-		// The volume has reached its size, and is not even full unless a quota enforces the size.
-		cells[1].text = "-"
-	case g.TimeUntilFull != nil:
+	// A volume that has reached its size needs no forecast, and is not even full unless a quota enforces the size.
+	cells[1].text = "-"
+	if g.TimeUntilFull != nil && g.TimeUntilFull.Duration > 0 {
 		cells[1].text = duration.HumanDuration(g.TimeUntilFull.Duration)
-	case g.BytesPerSecond <= 0:
-		cells[1].text = "never"
 	}
 	return cells
 }

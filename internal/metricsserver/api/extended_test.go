@@ -220,7 +220,7 @@ func TestNodeUsageAndGrowth(t *testing.T) {
 			t.Errorf("after a minute: got %+v, want no growth yet, and the reason", early)
 		}
 		s.scrape(8)
-		growth := &v1alpha1.Growth{Window: lasting(3 * time.Minute), BytesPerSecond: mi} // too early for a forecast
+		growth := &v1alpha1.Growth{Window: lasting(3 * time.Minute), BytesPerSecond: new(float64(mi))} // too early for a forecast
 		n1 := decode[v1alpha1.NodeUsage](t, s.get(t, extended+"/nodeusages/n1?window=1h", ""))
 		expect(t, "peaks", []int64{n1.History.CPU.Peak, n1.History.Memory.Peak, n1.History.Used.Peak}, []int64{1e9, 512 * mi, 195 * mi})
 		n1.History = nil

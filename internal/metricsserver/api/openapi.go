@@ -254,6 +254,6 @@ var fieldDescriptions = map[string]string{
 	"pressure":          "The percentage of the last minute in which some task waited for a resource. A list has it with details=true.",
 	"history":           "Mean and peak over the query parameter window, and with series=true each minute's.",
 	"measured":          "How much of the window has samples.",
-	"growth":            "The change of usedBytes over the query parameter window, by default 15m.",
-	"timeUntilFull":     "How long availableBytes lasts at the current rate. Omitted if it is not filling.",
+	"growth":            "The trend of usedBytes in the last hour, or in the query parameter window.",
+	"timeUntilFull":     "How long availableBytes lasts at the current rate. Omitted if there is no forecast.",
 }

@@ -18,10 +18,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// growthWindow is the default window of a growth rate: long enough to even out single writes, and
-// short enough to notice a volume that has just begun to fill.
-const growthWindow = 15 * time.Minute
-
 // The query parameters of metrics.holdfast.dev.
 var (
 	historyParams = []string{v1alpha1.ParamWindow, v1alpha1.ParamSeries, v1alpha1.ParamNames}
@@ -136,10 +132,6 @@ func (q *query) history() (history.Query, bool) {
 	part := history.Query{Now: q.now, Window: cmp.Or(q.window, v1alpha1.RecentWindow), Buckets: q.series}
 	isRequested := q.series || q.window > 0
 	return part, isRequested
-}
-
-func (q *query) growth() history.Query {
-	return history.Query{Now: q.now, Window: cmp.Or(q.window, growthWindow)}
 }
 
 // ranked sorts the items by the parameter sortBy, and retains the first top of them. usageOf returns nil for

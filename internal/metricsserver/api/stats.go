@@ -116,15 +116,19 @@ func (h *Handler) historyOf(q *query, absent *v1alpha1.Absent, read func(history
 // growthOf returns the growth that read finds, or nil with the reason in absent. If history is disabled, only
 // a query for history or details gets the reason, so that a plain list does not repeat it in every item.
 func (h *Handler) growthOf(q *query, absent *v1alpha1.Absent, read func(history.Query) *v1alpha1.Growth) *v1alpha1.Growth {
+	window, isRequested := q.history()
 	if h.cfg.History == nil {
-		if _, requested := q.history(); requested || q.details {
+		if isRequested || q.details {
 			explain(absent, "growth", historyDisabled)
 		}
 		return nil
 	}
-	found := read(q.growth())
-	if found == nil {
+	found := read(window)
+	switch {
+	case found == nil:
 		explain(absent, "growth", "a growth rate takes measurements in four different minutes of the window")
+	case found.BytesPerSecond == nil:
+		explain(absent, "bytesPerSecond", "the usage changes without a trend, as after a single large write or with log rotation")
 	}
 	return found
 }
@@ -158,12 +162,8 @@ func share(part, whole int64) string {
 
 func untilFull(g *v1alpha1.Growth) string {
 	switch {
-	case g == nil:
+	case g == nil || g.TimeUntilFull == nil:
 		return unknownCell
-	case g.TimeUntilFull == nil && g.BytesPerSecond > 0:
-		return unknownCell // there may be no forecast yet
-	case g.TimeUntilFull == nil:
-		return "<never>"
 	case g.TimeUntilFull.Duration == 0:
 		return "<none>" // the volume has reached its size, which may not be enforced
 	}

@@ -203,7 +203,7 @@ func (r rig) measure(pod, claim string, used, available int64) {
 func TestGrowth(t *testing.T) {
 	const large = 100 << 40
 	growth := func(rate float64, left ...time.Duration) *v1alpha1.Growth {
-		g := &v1alpha1.Growth{Window: metav1.Duration{Duration: 10 * time.Minute}, BytesPerSecond: rate}
+		g := &v1alpha1.Growth{Window: metav1.Duration{Duration: 10 * time.Minute}, BytesPerSecond: &rate}
 		if len(left) > 0 {
 			g.TimeUntilFull = &metav1.Duration{Duration: left[0]}
 		}
@@ -219,7 +219,7 @@ func TestGrowth(t *testing.T) {
 		"idle":                    {func(int64) (int64, int64) { return 5, 5 }, growth(0)},
 		"shrinking":               {func(s int64) (int64, int64) { return 6000 - s, 1 + s }, growth(-1)},
 		"filled by a neighbour":   {func(s int64) (int64, int64) { return 5, 12_120 - 2*s }, growth(0, time.Minute)},
-		"expanded":                {func(s int64) (int64, int64) { return s, 6000 - s + s/5900*3600 }, growth(1, time.Hour)},
+		"expanded":                {func(s int64) (int64, int64) { return s, 6000 - s + s/5300*3600 }, growth(1, time.Hour)},
 		"full":                    {func(int64) (int64, int64) { return 5, 0 }, growth(0, 0)},
 		"full in centuries":       {func(s int64) (int64, int64) { return s, large - s }, growth(1)},
 		"free space unknown":      {func(s int64) (int64, int64) { return s, store.Unknown }, growth(1)},

@@ -65,13 +65,14 @@ type Series struct {
 // Total returns how much a rate per second adds up to in the measured part of the window.
 func (s *Series) Total() int64 { return int64(min(float64(s.Mean)*s.Measured.Seconds(), 1<<62)) }
 
-// Growth is the trend of a volume or filesystem up to its latest measurement. Only a change that
-// lasted throughout the window counts, so a single large write or deletion does not.
+// Growth is the trend of a volume or filesystem up to its latest measurement. A steady change and repeated
+// bursts are a trend. A single large write or deletion is not, and neither is space that is freed regularly.
 type Growth struct {
-	Window         metav1.Duration `json:"window"`         // the time from the first measurement to the latest
-	BytesPerSecond float64         `json:"bytesPerSecond"` // the change of usedBytes; negative if it shrinks
-	// TimeUntilFull is how long availableBytes lasts at this rate, or at the rate at which it fell
-	// if that is higher. Volumes that one filesystem limits have that filesystem's time. It is nil if
-	// that is ten years or more, or if space is freed regularly.
+	// Window is how long the trend has lasted. Without a trend, it is how long usedBytes was measured.
+	Window metav1.Duration `json:"window"`
+	// BytesPerSecond is the net change of usedBytes in Window. It is nil if there is no trend.
+	BytesPerSecond *float64 `json:"bytesPerSecond,omitempty"`
+	// TimeUntilFull is how long availableBytes lasts at its own trend. Volumes that one filesystem limits have
+	// that filesystem's time. It is nil if there is no forecast, which does not mean that the space will last.
 	TimeUntilFull *metav1.Duration `json:"timeUntilFull,omitempty"`
 }

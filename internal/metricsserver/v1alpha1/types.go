@@ -43,8 +43,8 @@ const (
 // The query parameters. A resource rejects those that it does not support.
 const (
 	// ParamWindow adds the History to nodeusages, podusages, workloadusages and volumemetrics, and
-	// sets the window of a Growth (default 15m, at most an hour). It is a duration of whole minutes or
-	// a number of days, from 1m to 7d.
+	// limits how far a Growth looks back (from 10m to an hour, the default). It is a duration of whole
+	// minutes or a number of days, from 1m to 7d.
 	ParamWindow = "window"
 	// ParamSeries, if "true", adds the History with its buckets. The window defaults to an hour.
 	ParamSeries = "series"
