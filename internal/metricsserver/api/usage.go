@@ -104,8 +104,8 @@ func (i interval) appendProto(b []byte) []byte {
 	return closeField(b, start)
 }
 
-func (h *Handler) observeAge(q *query, i interval) {
-	h.freshness.Observe(float64(q.now.UnixMilli()-i.end) / 1000)
+func (h *Handler) observeAge(q *query, sampledUnixMilli int64) {
+	h.freshness.Observe(float64(q.now.UnixMilli()-sampledUnixMilli) / 1000)
 }
 
 // memoizeByNode returns a function that calls get with an object's node, once for each node. A query thus sees
@@ -131,8 +131,8 @@ type samples struct {
 }
 
 // podUsage returns the usage of a pod. Its Pod is nil if no container has usage.
-func (s *samples) podUsage(pod *inventory.Object, now time.Time) podUsage {
-	sampled := forAutoscalers(pod, s.find(pod.Namespace, pod.Name), now)
+func (s *samples) podUsage(pod *inventory.Object) podUsage {
+	sampled := s.find(pod.Namespace, pod.Name).ForAutoscalers()
 	if sampled == nil || len(sampled.Containers) == 0 {
 		return podUsage{}
 	}
@@ -224,7 +224,7 @@ func (h *Handler) nodeMetrics() resource {
 		proto:   func(b []byte, n nodeUsage) []byte { return n.usage.appendProto(n.interval.appendProto(b), 4) },
 		cells:   func(b []byte, n nodeUsage) []byte { return h.appendUsageCells(b, n.usage, n.interval) },
 		columns: h.usageColumns(),
-		onSent:  func(q *query, n nodeUsage) { h.observeAge(q, n.interval) },
+		onSent:  func(q *query, n nodeUsage) { h.observeAge(q, n.interval.end) },
 	}
 	return resource{
 		name: "nodes", kind: "NodeMetrics", description: "NodeMetrics is the resource usage of a node.",
@@ -237,7 +237,12 @@ type podUsage struct {
 	disk *store.PodDisk // may be nil
 }
 
-func (p podUsage) interval() interval { return podInterval(p.Pod) }
+// interval returns the pod's window by the node's clock. An autoscaler compares it with the time at which the
+// kubelet found the pod ready.
+func (p podUsage) interval() interval {
+	c := p.Oldest()
+	return interval{c.UnixMilli + c.Skew.Milliseconds(), c.Window}
+}
 
 func (p podUsage) containerUsage(c *store.Container) usage {
 	u := usage{c.CPU, store.Unknown, c.Memory, c.Swap}
@@ -324,10 +329,10 @@ func (h *Handler) podMetrics() resource {
 				if pod.Node.Value() == "" {
 					// The pod's status is unknown. Any container that the kubelet reports may be running, so all
 					// must be measured.
-					item := samplesOf(h.located(pod)).podUsage(pod, q.now)
+					item := samplesOf(h.located(pod)).podUsage(pod)
 					return item, item.Pod != nil && len(item.Pending) == 0
 				}
-				item := samplesOf(pod).podUsage(pod, q.now)
+				item := samplesOf(pod).podUsage(pod)
 				// A pod that is measured only in part is omitted. An autoscaler would divide the usage of
 				// some containers by the requests of all.
 				return item, item.Pod != nil && pod.Unmeasured(item.Has) == ""
@@ -335,7 +340,7 @@ func (h *Handler) podMetrics() resource {
 		},
 		missing: func(q *query) error {
 			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
-				why := h.whyNoPod(pod, forAutoscalers(pod, h.sampled(pod), q.now))
+				why := h.whyNoPod(pod, h.sampled(pod).ForAutoscalers())
 				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, why)
 			}
 			return noSuchPod(q)
@@ -343,7 +348,7 @@ func (h *Handler) podMetrics() resource {
 		json: appendPodJSON, proto: appendPodProto,
 		cells:   func(b []byte, p podUsage) []byte { return h.appendUsageCells(b, p.total(), p.interval()) },
 		columns: h.usageColumns(),
-		onSent:  func(q *query, p podUsage) { h.observeAge(q, p.interval()) },
+		onSent:  func(q *query, p podUsage) { h.observeAge(q, p.Oldest().UnixMilli) },
 	}
 	return resource{
 		name: "pods", kind: "PodMetrics", description: "PodMetrics is the resource usage of the containers of a pod.",

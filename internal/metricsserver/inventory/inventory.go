@@ -1,5 +1,5 @@
 // Package inventory holds a cluster's pods and nodes, reduced to the fields that the metrics API
-// serves: about 180 bytes for a pod that shares its labels and resources with another.
+// serves: about 170 bytes for a pod that shares its labels and resources with another.
 //
 // Pods and Nodes are each the sink of one watch, so each has a single writer. Any goroutine may
 // read. Results are immutable and may be retained. The package starts no goroutines.
@@ -10,7 +10,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 	"unique"
 )
 
@@ -99,12 +98,8 @@ type Object struct {
 	// HasClaim is set for a pod that has a volume with a claim.
 	HasClaim bool
 
-	started int64 // Unix seconds
-	spec    unique.Handle[spec]
+	spec unique.Handle[spec]
 }
-
-// Started returns a pod's status.startTime. If that is not known, it returns the time of the pod's creation.
-func (o *Object) Started() time.Time { return time.Unix(o.started, 0) }
 
 // A sortedSet is a copy-on-write set of objects, sorted by name.
 type sortedSet struct {

@@ -16,7 +16,6 @@ type PartialPod struct {
 		Name            string            `json:"name"`
 		UID             string            `json:"uid"`
 		ResourceVersion string            `json:"resourceVersion"`
-		Created         metav1.Time       `json:"creationTimestamp"`
 		Labels          map[string]string `json:"labels"`
 		Owners          []PartialOwner    `json:"ownerReferences"`
 		Annotations     struct {
@@ -33,7 +32,6 @@ type PartialPod struct {
 	} `json:"spec"`
 	Status struct {
 		Phase          corev1.PodPhase `json:"phase"`
-		Started        metav1.Time     `json:"startTime"`
 		InitContainers []PartialStatus `json:"initContainerStatuses"`
 		Containers     []PartialStatus `json:"containerStatuses"`
 	} `json:"status"`
@@ -125,8 +123,6 @@ func (p *PartialPod) setMetadata(number int, value []byte) (err error) {
 		m.UID = string(value)
 	case 6:
 		m.ResourceVersion = string(value)
-	case 8:
-		err = m.Created.Unmarshal(value)
 	case 11:
 		var key []byte
 		key, value, err = entry(value)
@@ -173,8 +169,6 @@ func (p *PartialPod) setStatus(number int, value []byte) (err error) {
 	switch s := &p.Status; number {
 	case 1:
 		s.Phase = corev1.PodPhase(value)
-	case 7:
-		err = s.Started.Unmarshal(value)
 	case 8:
 		err = eachField(value, c.set)
 		s.Containers = append(s.Containers, c)

@@ -1,7 +1,6 @@
 package inventory
 
 import (
-	"cmp"
 	"hash/fnv"
 	"maps"
 	"slices"
@@ -109,7 +108,6 @@ func (p *Pods) Put(pod *PartialPod) {
 		Meta: Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)},
 		Node: unique.Make(pod.Spec.NodeName), UID: uid.Sum32(), Pending: pod.Status.Phase == corev1.PodPending,
 		HasClaim: slices.ContainsFunc(pod.Spec.Volumes, PartialVolume.hasClaim),
-		started:  cmp.Or(pod.Status.Started, pod.Metadata.Created).Unix(),
 	}
 	o.spec = unique.Make(specOf(pod, o.Pending))
 	p.mu.Lock()

@@ -117,7 +117,7 @@ func TestModel(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, run))
 		period := [...]time.Duration{10 * time.Second, 15 * time.Second, time.Minute}[random.IntN(3)]
 		restarts, steps, loss := random.IntN(2) == 0, random.IntN(2) == 0, random.IntN(2)*random.IntN(40)
-		m, l := newModel(random, period, restarts, steps), limits{capacity: Capacity{CPU: 8e9}, minWindow: 2 * time.Second, maxAge: 3 * period}
+		m, l := newModel(random, period, restarts, steps), limits{capacity: Capacity{CPU: 8e9}, resolution: period, minWindow: 2 * time.Second, maxAge: 3 * period}
 		var (
 			s              *Snapshot
 			served, wanted int

@@ -32,6 +32,10 @@ type Series struct {
 	Detail
 	// UsageAge is the time since the kubelet last returned the sample that ends the window of Usage.
 	UsageAge time.Duration
+	// Skew is how far the kubelet's timestamp of that sample is ahead of Usage.UnixMilli.
+	Skew time.Duration
+	// Early is set while a container's Usage is not for autoscalers; see isEarly.
+	Early bool
 
 	// Start is when the counter began, in Unix milliseconds. It identifies an instance: one run of a
 	// container, from its start to its restart.
@@ -42,11 +46,7 @@ type Series struct {
 	// BaseBeforeStep is set if Base may have been stamped before the node's clock was stepped, that is,
 	// set forward or back.
 	BaseBeforeStep bool
-	// BaseInStartup is set if Base was taken during the container's startup; see startupWindows.
-	BaseInStartup bool
-	// SinceStart is set if Usage is the mean since the container's start, and so includes the cost of starting.
-	SinceStart bool
-	Gap        Gap
+	Gap            Gap
 	// BeforeReset is the counter's value before it dropped. It is cleared once the counter
 	// recovers.
 	BeforeReset *Counter
@@ -103,11 +103,12 @@ type update struct {
 
 // limits are the settings of a Store that apply to one node.
 type limits struct {
-	capacity  Capacity
-	isRunning func(ContainerRef) bool // may be nil
-	minWindow time.Duration
-	maxAge    time.Duration
-	detailAge time.Duration // how long details are carried from one snapshot to the next
+	capacity   Capacity
+	isRunning  func(ContainerRef) bool // may be nil
+	resolution time.Duration
+	minWindow  time.Duration
+	maxAge     time.Duration
+	detailAge  time.Duration // how long details are carried from one snapshot to the next
 }
 
 // advance applies one sample to s. If the sample yields no reliable usage, the last usage is
@@ -151,33 +152,31 @@ func (u *update) premature(s *Series, sample Sample) bool {
 // rebase ends the current window of s at a sample, and begins the next one.
 func (u *update) rebase(s *Series, sample Sample) {
 	isSameInstance := s.Base.CPU != 0 && u.sameInstance(s, sample)
+	isNewInstance := !isSameInstance && (s.Base.CPU == 0 || s.restarted(sample))
+	// As upstream, a container's first usage for autoscalers is its mean since the start, if that is under a period.
+	age := between(sample.Start, sample.Time)
+	isInFirstPeriod := age > 0 && age < u.resolution
+	sinceStart := isNewInstance || isSameInstance && s.Early && isInFirstPeriod
 	used := int64(0)
 	window := time.Duration(0)
 	gap := gapRestart
-	sinceStart := false
-	if isSameInstance {
-		used, window, gap = u.sinceBase(s, sample)
-		sinceStart = gap == gapNone && s.BaseInStartup && sample.Start == s.Start
-	} else {
-		sinceStart = s.Base.CPU == 0 || s.restarted(sample)
-	}
-	if sinceStart {
+	switch {
+	case sinceStart:
 		used, window, gap = u.sinceStart(sample)
+	case isSameInstance:
+		used, window, gap = u.sinceBase(s, sample)
 	}
 
-	// Until a restarted container is past its startup, the usage before the restart says more about its load.
-	hasSteadyUsage := s.Window > 0 && !s.SinceStart && s.UsageAge <= u.maxAge
-	if gap == gapNone && sinceStart && hasSteadyUsage {
-		gap = gapStartup
-	}
-
+	// If the sample yields no usage, the last one is that of another instance.
+	s.Early = s.Early || isNewInstance
 	if gap == gapNone {
 		rate := float64(used) / window.Seconds()
 		gap = u.checkPlausible(s, rate, sample.Memory)
 		if gap == gapNone {
 			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: u.serverTime(sample.Time), Window: window}
-			s.SinceStart = sinceStart
 			s.UsageAge = 0
+			s.Skew = between(s.UnixMilli, sample.Time)
+			s.Early = sinceStart && u.isEarly(age)
 		}
 		if s.Swap > largestMemory {
 			s.Swap = Unknown
@@ -193,7 +192,6 @@ func (u *update) rebase(s *Series, sample Sample) {
 	}
 
 	s.BaseBeforeStep = !u.byCurrentClock(s, sample)
-	s.BaseInStartup = sinceStart && between(sample.Start, sample.Time) < startupWindows*u.minWindow
 	s.Start = cmp.Or(sample.Start, s.Start)
 	s.Base = sample.Counter
 	s.BaseAge = 0
@@ -234,11 +232,16 @@ func (s *Series) restarted(sample Sample) bool {
 	return mean(sample.Counter, sample.Start) <= jumpFactor*mean(s.Base, s.Start)
 }
 
-// startupWindows is the length of a container's startup, in shortest windows: 10 s. No window begins during the
-// startup, other than at the start itself. An autoscaler ignores a window that began before the pod was ready,
-// but a pod without a readiness probe is ready immediately. A later window would pass the rest of the cost of
-// starting off as load.
+// startupWindows is the length of a container's startup, in shortest windows: 10 s.
 const startupWindows = 5
+
+// isEarly reports whether upstream's server would wait for another sample, rather than serve the mean since a
+// container's start. It waits during the startup, and if the container was missing from a scrape after its start.
+// An autoscaler cannot tell the memory of a start from load, so every earlier sample adds needless replicas.
+func (u *update) isEarly(age time.Duration) bool {
+	wasMissing := !u.isFirst && age >= max(u.elapsed, u.resolution)
+	return age < startupWindows*u.minWindow || wasMissing
+}
 
 // sinceStart returns the core-nanoseconds used since a container started, if it is young enough for its mean
 // to be current. The age limit is stricter in the first report, because any container in that report may have

@@ -114,37 +114,36 @@ func (s *Snapshot) Points() (nodes, containers int) {
 	return nodes, containers
 }
 
-// Time returns the timestamp and window of the pod: as upstream, those of the container
-// that was sampled first.
-func (p *Pod) Time() (unixMilli int64, window time.Duration) {
+// Oldest returns the container that was sampled first. As upstream, its timestamp and window are the pod's.
+// p must have a container with usage.
+func (p *Pod) Oldest() *Container {
+	oldest := &p.Containers[0]
 	for i := range p.Containers {
-		if c := &p.Containers[i]; i == 0 || c.UnixMilli < unixMilli {
-			unixMilli = c.UnixMilli
-			window = c.Window
+		if c := &p.Containers[i]; c.UnixMilli < oldest.UnixMilli {
+			oldest = c
 		}
 	}
-	return unixMilli, window
+	return oldest
 }
 
-// Steady returns the pod without the usage that includes the cost of a container's start. p may be nil.
-func (p *Pod) Steady() *Pod {
-	sinceStart := func(c Container) bool { return c.SinceStart }
-	if p == nil || !slices.ContainsFunc(p.Containers, sinceStart) {
+// ForAutoscalers returns the pod without the usage that is Early. p may be nil.
+func (p *Pod) ForAutoscalers() *Pod {
+	if p == nil || !slices.ContainsFunc(p.Containers, func(c Container) bool { return c.Early }) {
 		return p
 	}
 
-	steady := *p
-	steady.Containers = nil
-	steady.Pending = slices.Clone(p.Pending)
+	served := *p
+	served.Containers = nil
+	served.Pending = slices.Clone(p.Pending)
 	for _, c := range p.Containers {
-		if sinceStart(c) {
-			steady.Pending = append(steady.Pending, Container{Name: c.Name, Series: Series{Gap: gapStartup}})
+		if c.Early {
+			served.Pending = append(served.Pending, Container{Name: c.Name, Series: Series{Gap: gapStartup}})
 		} else {
-			steady.Containers = append(steady.Containers, c)
+			served.Containers = append(served.Containers, c)
 		}
 	}
-	slices.SortFunc(steady.Pending, func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
-	return &steady
+	slices.SortFunc(served.Pending, func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
+	return &served
 }
 
 // Has reports whether a container has a usage.

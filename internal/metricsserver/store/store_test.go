@@ -49,6 +49,9 @@ func served(s *Store, node string) string {
 	if p := s.Snapshot(node).Pod("shop", "web"); p != nil {
 		for _, c := range p.Containers {
 			parts = append(parts, strings.TrimSpace(fmt.Sprintf("%s %dm/%s", c.Name, c.CPU/1e6, c.Window)))
+			if c.Early {
+				parts[len(parts)-1] += " early"
+			}
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -69,19 +72,21 @@ func TestRates(t *testing.T) {
 		"the window is the kubelet's":    warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
 		"idle":                           warm(scrape{30, 1015, old, "0m/15s"}),
 		"fresh container":                {{0, 5, -10, "500m/10s"}},
-		"still starting":                 {{0, 4, -4, "1000m/4s"}, {15, 7.6, -4, "400m/19s"}, {30, 10.6, -4, "200m/15s"}},
+		"still starting":                 {{0, 4, -4, "1000m/4s early"}, {15, 7, -4, "200m/15s"}},
+		"two samples in the startup":     {{0, 3, -3, "1000m/3s early"}, {5, 4, -3, "500m/8s early"}, {20, 7, -3, "200m/15s"}},
+		"two samples in a period":        {{0, 1, -1, ""}, {11, 6, -1, "500m/12s"}, {26, 9, -1, "200m/15s"}},
 		"fresh and older than a period":  {{0, 10, -40, "250m/40s"}},
-		"too fresh":                      {{0, 0.5, -1, ""}, {15, 8, -1, "500m/16s"}, {30, 11, -1, "200m/15s"}},
-		"restart":                        warm(scrape{30, 2, 20, held}, scrape{45, 5, 20, "200m/15s"}),
-		"restart a moment ago":           warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, held}, scrape{60, 7, 29.9, "200m/15s"}),
-		"crash loop":                     warm(scrape{30, 1, 25, held}, scrape{45, 1, 40, held}, scrape{60, 1, 55, held}, scrape{75, 1, 70, "200m/5s"}),
+		"too fresh":                      {{0, 0.5, -1, ""}, {15, 8, -1, "500m/15s"}, {30, 11, -1, "200m/15s"}},
+		"restart":                        warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
+		"restart a moment ago":           warm(scrape{30, 1, 29.9, held + " early"}, scrape{45, 4, 29.9, "200m/15s"}),
+		"crash loop":                     warm(scrape{30, 1, 25, "200m/5s early"}, scrape{45, 2, 40, "400m/5s early"}),
 		"restart with a higher counter":  {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
 		"restart once a period":          {{0, 10, -10, "1000m/10s"}, {15, 10.5, 4.5, "1000m/10.5s"}, {30, 11, 19, "1000m/11s"}},
-		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, held}, scrape{60, 7, 25, "200m/15s"}),
+		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, "200m/20s early"}, scrape{60, 7, 25, "200m/15s"}),
 		"start time drifts":              warm(scrape{30, 1018, -50, "200m/15s"}),
 		"start time jumps":               warm(scrape{30, 1018, 16, held}, scrape{45, 1021, 16, "200m/15s"}),
 		"start time follows the clock":   warm(scrape{30, 1018, 27, "200m/15s"}, scrape{45, 1021, 27, "200m/15s"}),
-		"earlier instance comes back":    warm(scrape{30, 2, 20, held}, scrape{45, 1020, old, held}, scrape{60, 12, 20, held}, scrape{75, 15, 20, "200m/15s"}),
+		"earlier instance comes back":    warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 1020, old, "200m/10s"}, scrape{60, 12, 20, "300m/40s early"}, scrape{75, 15, 20, "200m/15s"}),
 		"same sample again":              warm(scrape{15, 1015, old, held}, scrape{45, 1030, old, "500m/30s"}),
 		"older sample":                   warm(scrape{10, 1010, old, held}, scrape{45, 1030, old, "500m/30s"}),
 		"counter reset":                  warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}),
@@ -219,7 +224,7 @@ func TestPodKeepsItsOtherContainers(t *testing.T) {
 		finished.Memory = 0
 		put(s, "a", report(container("app", sample(14, 114, -9000)), container("init", finished),
 			container("late", sample(15, 60, -585)), container("sidecar", sample(15, 0, 14))))
-		if got, want := served(s, "a"), "app 1000m/14s, late 100m/10m0s"; got != want {
+		if got, want := served(s, "a"), "app 1000m/14s, late 100m/10m0s early"; got != want {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 		pod := s.Snapshot("a").Pod("shop", "web")
@@ -227,8 +232,8 @@ func TestPodKeepsItsOtherContainers(t *testing.T) {
 		if diff := cmp.Diff(pod.Containers[0].Usage, want); diff != "" {
 			t.Errorf("usage (-got +want):\n%s", diff)
 		}
-		if at, window := pod.Time(); at != want.UnixMilli || window != want.Window {
-			t.Errorf("the pod's time is %d, %s: not that of its earliest container", at, window)
+		if got := pod.Oldest().Name; got != "app" {
+			t.Errorf("the pod has the time of container %s, not of the one that was sampled first", got)
 		}
 	})
 }
@@ -407,7 +412,7 @@ func FuzzNoAbsurdUsage(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		l := limits{capacity: target("").Capacity, minWindow: 2 * time.Second, maxAge: 3 * period}
+		l := limits{capacity: target("").Capacity, resolution: period, minWindow: 2 * time.Second, maxAge: 3 * period}
 		var s *Snapshot
 		for i := range 500 {
 			r := Report{Node: sample(float64(15*i), float64(100+i), -100)}

@@ -13,8 +13,8 @@ func (p *Pod) Total() (Usage, bool) {
 			return Usage{}, false
 		}
 	}
-	total := Usage{Swap: Unknown}
-	total.UnixMilli, total.Window = p.Time()
+	oldest := p.Oldest()
+	total := Usage{Swap: Unknown, UnixMilli: oldest.UnixMilli, Window: oldest.Window}
 	for i := range p.Containers {
 		total.CPU += min(p.Containers[i].CPU, math.MaxInt64-total.CPU)
 		total.Memory += min(p.Containers[i].Memory, math.MaxInt64-total.Memory)

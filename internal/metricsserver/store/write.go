@@ -47,11 +47,12 @@ func (s *Store) Next(t *Target, r *Report) *Snapshot {
 	}
 	s.mu.RUnlock()
 	return next(prev, r, time.Now(), limits{
-		capacity:  t.Capacity,
-		isRunning: s.cfg.IsRunning,
-		minWindow: s.minWindow(),
-		maxAge:    s.cfg.MaxAge,
-		detailAge: s.diskAge(),
+		capacity:   t.Capacity,
+		isRunning:  s.cfg.IsRunning,
+		resolution: s.cfg.Resolution,
+		minWindow:  s.minWindow(),
+		maxAge:     s.cfg.MaxAge,
+		detailAge:  s.diskAge(),
 	})
 }
 
