@@ -136,6 +136,27 @@ func TestStartWithoutAnEdit(t *testing.T) {
 	}
 }
 
+// A good revision may have a template that no pod has run, if an earlier agent has accepted it.
+func TestNextAgentBeginsNoTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.stopAgent()
+		set, err := n.api.AppsV1().StatefulSets("default").Get(t.Context(), "db", metav1.GetOptions{})
+		testkit.Must(t, err)
+		set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
+		set.Status.UpdateRevision = "untried"
+		_, err = n.api.AppsV1().StatefulSets("default").Update(t.Context(), set, metav1.UpdateOptions{})
+		testkit.Must(t, err)
+
+		n.startAgent(n.cfg)
+		n.write(n.workload("db"))
+		time.Sleep(2 * quietTime)
+		if app := n.Applications()[0]; app.State != string(revision.Good) || app.Pending {
+			t.Errorf("got %+v, want a good application", app)
+		}
+	})
+}
+
 // TestEditsOfOneCommit makes two edits that each fit the node alone.
 func TestEditsOfOneCommit(t *testing.T) {
 	for cpu, want := range map[string]int{"900m": 0, "1200m": 1} {

@@ -119,13 +119,8 @@ func (g *Gate) CheckHostData(path string) error {
 // error only if the pod is to wait.
 func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 	path := g.confine(v.Path)
-	missing, _ := errors.AsType[*MissingDiskError](g.checkDisk(path))
-	// A local PersistentVolume is mounted without its submounts.
-	showsSubmounts := v.pv == nil || v.pv.Spec.HostPath != nil
-	if missing == nil && showsSubmounts {
-		missing = g.checkSubmounts(path)
-		wait = g.cfg.WaitForSubmounts
-	}
+	showsSubmounts := v.showsSubmounts()
+	missing, wait := g.findMissingDisk(v, wait)
 	if missing == nil {
 		g.setMissing(v.Claim, nil)
 		// Neither a full disk nor a damaged record may block a pod from its data.
