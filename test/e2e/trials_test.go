@@ -109,7 +109,7 @@ func TestEditsAndPodsWaitForTheHost(t *testing.T) {
 	write("fresh", "one", filepath.Join(t.TempDir(), "new"))
 	n.waitForApp("fresh")
 	serving := n.waitForApp("store")
-	n.awaitOutput("kubectl get pods -l app=client -o yaml", "s.sock does not exist")
+	n.awaitOutput("kubectl get pods -l app=client -o json", "s.sock does not exist")
 	listener, err := net.Listen("unix", socket)
 	testkit.Must(t, err)
 	defer listener.Close()
