@@ -23,11 +23,15 @@ func (n Node) missingFiles(pod *v1.Pod) []Obstacle {
 			if !n.HostPathMissing(path) {
 				continue
 			}
-			remedy := shellword.Remedy("correct the path, or create or mount it; after you plug a device in again, restart the pod")
-			if pathclass.IsSocket(path) {
-				remedy = "start the service that listens there, or correct the path; for a directory, set the type DirectoryOrCreate"
+			obstacle := Obstacle{
+				Cause:          "the hostPath " + path + " does not exist, and volume " + v.Name + " needs it",
+				Remedy:         "correct the path, or create or mount it; after you plug a device in again, restart the pod",
+				HostPathVolume: v.Name,
 			}
-			obstacles = append(obstacles, Obstacle{Cause: "the hostPath " + path + " does not exist, and volume " + v.Name + " needs it", Remedy: remedy, HostPathVolume: v.Name})
+			if pathclass.IsSocket(path) {
+				obstacle.Remedy = "start the service that listens there, or correct the path; for a directory, set the type DirectoryOrCreate"
+			}
+			obstacles = append(obstacles, obstacle)
 		}
 	}
 	for _, profile := range seccompProfiles(pod) {
