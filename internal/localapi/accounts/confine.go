@@ -10,6 +10,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -102,8 +103,12 @@ func (m *Manager) confine(ctx context.Context, p *permissions, namespace, name s
 	}
 	for _, ns := range unlabelled {
 		metav1.SetMetaDataLabel(&ns.ObjectMeta, api.EnforceLevelLabel, string(level))
-		if _, err := m.api.CoreV1().Namespaces().Update(ctx, ns, metav1.UpdateOptions{}); err != nil {
+		_, err := m.api.CoreV1().Namespaces().Update(ctx, ns, metav1.UpdateOptions{})
+		if apierrors.IsConflict(err) {
 			return fmt.Errorf("label namespace %s: %w", ns.Name, err)
+		}
+		if err != nil { // from a webhook, for example, or from a full store
+			return rootErrorf("cannot label namespace %s: %v", ns.Name, err)
 		}
 	}
 	return nil

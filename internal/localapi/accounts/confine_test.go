@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	corev1apply "k8s.io/client-go/applyconfigurations/core/v1"
+	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/pod-security-admission/api"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
@@ -100,6 +102,25 @@ func TestGrantConfines(t *testing.T) {
 				t.Errorf("got the level %q, want %q", got, tc.wantLabel)
 			}
 		})
+	}
+}
+
+func TestRejectedLabelIsAProblem(t *testing.T) {
+	m, client := newManager(t)
+	ctx := t.Context()
+	_, err := m.Grant(ctx, Account{Name: "ci", Role: "edit", Namespace: "web"}, time.Hour)
+	testkit.Must(t, err)
+	_, err = client.CoreV1().Namespaces().Update(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "web"}}, metav1.UpdateOptions{})
+	testkit.Must(t, err)
+	client.PrependReactor("update", "namespaces", func(clienttesting.Action) (bool, runtime.Object, error) {
+		return true, nil, errors.New("denied")
+	})
+
+	account, err := client.CoreV1().ServiceAccounts(Namespace).Get(ctx, "ci", metav1.GetOptions{})
+	testkit.Must(t, err)
+	problems, err := m.confineAll(ctx, []*corev1.ServiceAccount{account})
+	if err != nil || len(problems) != 1 || !strings.Contains(problems[0].Message, "cannot label namespace web: denied") {
+		t.Errorf("got %v, %v; want a problem with the cause", problems, err)
 	}
 }
 
