@@ -79,12 +79,13 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 		device := testenv.LoopDevice(t, 16<<20)
 		disktest.Mkfs(t, "ext4", device)
 		disktest.Mount(t, device, library+"/disk", "ext4")
+		writeFile(t, library+"/disk/note", "saved")
 	}
 	mountDisk()
 	testkit.WriteFile(t, db+"/note", "saved")
 	n := newIsolatedHost(t).startNode(t, repo.settings("hostPaths: ["+library+"/disk]"))
 	n.write("db.yaml", dataApp("db", "data="+db))
-	n.write("library.yaml", dataApp("library", "data="+library))
+	n.write("library.yaml", dataApp("library", "data="+library+",live"))
 	n.holdfast("wait", "db")
 	n.holdfast("wait", "library")
 	n.holdfast("backup", "--now")
@@ -100,9 +101,9 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 	n.holdfast("backup", "--now")
 
 	disktest.Unmount(t, library+"/disk")
-	n.fails("holdfast backup --now", "it lacks "+library+": ")
+	n.fails("holdfast backup --now", "it lacks "+library+": "+library+" was moved or replaced")
 	mountDisk()
-	n.fails("holdfast backup --now", "it lacks "+library+"/disk: ")
+	n.fails("holdfast backup --now", library+"/disk was moved or replaced")
 
 	t.Log("a file of the stopped node has the directory of a stopped application")
 	n.holdfast("stop", "db")

@@ -74,8 +74,8 @@ func TestRejectedClaimRestoreChangesNothing(t *testing.T) {
 	}{
 		"a claim has data":         {func(_ *host, r *request) { r.Overwrite = false }, "give --overwrite"},
 		"the backup lacks a claim": {func(_ *host, r *request) { r.claims = append(r.claims, "shop/bd") }, "the backup lacks claim shop/bd"},
-		"a file has no host directory": {
-			func(h *host, r *request) { r.claims = append(r.claims, h.Disk+"/site") }, "only scheduled backups have host directories",
+		"the file does not have the host directory": {
+			func(h *host, r *request) { r.claims = append(r.claims, h.Disk+"/site") }, "the backup lacks directory",
 		},
 		"the review fails": {func(_ *host, r *request) {
 			r.Review = func(context.Context, archive.Index) error { return errDeclined }

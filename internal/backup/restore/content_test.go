@@ -54,7 +54,7 @@ func TestNamesOfTheNodeSurviveABackup(t *testing.T) {
 
 func TestFileOmitsTooDeepClaim(t *testing.T) {
 	t.Parallel()
-	for _, step := range []string{"measuring the claims", "writing "} {
+	for _, step := range []string{"measuring the volumes", "writing "} {
 		t.Run("since "+step, func(t *testing.T) {
 			h := newHost(t)
 			h.source = archive.Source{File: h.BackupDisk + "/node.backup"}

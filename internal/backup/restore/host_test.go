@@ -154,6 +154,8 @@ func (h *host) mustUndo() Undone {
 	return done
 }
 
+func accept(context.Context, []string) error { return nil }
+
 // disableTrash makes a restore erase the data that it replaces.
 func (h *host) disableTrash() {
 	h.Configure(func(c *nodeconfig.Config) {

@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"context"
 	"errors"
 	"os"
 	"slices"
@@ -207,7 +206,6 @@ func TestRestoreErasesForSpaceOnlyOnRequest(t *testing.T) {
 		t.Errorf("got %v, want %v", err, ErrMustErase)
 	}
 	h.WantNote(present, dir)
-	accept := func(context.Context, []string) error { return nil }
 	testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, Confirm: accept}, dir))
 	h.WantNote(saved, dir)
 }

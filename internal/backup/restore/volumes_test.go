@@ -187,7 +187,7 @@ func TestNodeRestoreOnAFullDiskVerifiesFirst(t *testing.T) {
 			h.Stop()
 			h.LeaveFree(pool, 3<<20)
 
-			_, err := h.restoreNode(t.Context(), NodeConfig{Conflict: claimdata.Overwrite})
+			_, err := h.restoreNode(t.Context(), NodeConfig{Conflict: claimdata.Overwrite, Confirm: accept})
 			h.WantNote(present, db, media)
 			backuphost.WantError(t, err, test.want)
 		})
