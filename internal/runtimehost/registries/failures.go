@@ -129,9 +129,11 @@ func isManifestOf(image reference.Named, rawURL string) bool {
 	case reference.Tagged:
 		version = image.Tag()
 	}
-	// A request to a mirror names the registry in its query, because one mirror may serve several registries.
-	registry := cmp.Or(u.Query().Get("ns"), u.Host)
-	return sameHost(registry, reference.Domain(image)) && strings.HasSuffix(u.Path, "/"+reference.Path(image)+"/manifests/"+version)
+	// Only a request to a mirror has this parameter, and only the owner chooses mirrors. Its value, the registry, is
+	// redacted in the log.
+	isMirror := u.Query().Has("ns")
+	isRegistry := sameHost(u.Host, reference.Domain(image))
+	return (isMirror || isRegistry) && strings.HasSuffix(u.Path, "/"+reference.Path(image)+"/manifests/"+version)
 }
 
 // withRemedy adds the setting that corrects the error of a pull, if there is one.

@@ -31,11 +31,10 @@ func TestFailuresOfOtherPullsAreIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 		for url, want := range map[string]bool{
-			"https://registry-1.docker.io/v2/library/postgres/manifests/VERSION":         true,
-			"https://mirror.test/v2/hub/library/postgres/manifests/VERSION?ns=docker.io": true,
-			"https://user.test/v2/library/postgres/manifests/VERSION":                    false,
-			"https://mirror.test/v2/library/postgres/manifests/VERSION?ns=user.test":     false,
-			"https://mirror.test/v2/library/postgres/manifests/other?ns=docker.io":       false,
+			"https://registry-1.docker.io/v2/library/postgres/manifests/VERSION":        true,
+			"https://mirror.test/v2/hub/library/postgres/manifests/VERSION?ns=REDACTED": true,
+			"https://user.test/v2/library/postgres/manifests/VERSION":                   false,
+			"https://mirror.test/v2/library/postgres/manifests/other?ns=REDACTED":       false,
 		} {
 			line := fmt.Sprintf(`msg="fetch failed after status: 404 manifest unknown" host=a url=%q`, strings.ReplaceAll(url, "VERSION", version))
 			if host, _ := parseFailure(line, image); (host != "") != want {
