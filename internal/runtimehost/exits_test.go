@@ -32,9 +32,12 @@ func TestExitWhileContainerdIsDown(t *testing.T) {
 	}
 	stop()
 
-	containerd := containerdPID(t, cfg)
-	testkit.Must(t, syscall.Kill(containerd, syscall.SIGKILL))
-	awaitExit(t, containerd)
+	killContainerd := func() {
+		pid := containerdPID(t, cfg)
+		testkit.Must(t, syscall.Kill(pid, syscall.SIGKILL))
+		awaitExit(t, pid)
+	}
+	killContainerd()
 	for name, signal := range map[string]syscall.Signal{"succeeds": syscall.SIGTERM, "fails": syscall.SIGKILL, "start-missed": syscall.SIGTERM} {
 		pid, _ := initOf(t, cfg, containers[name])
 		testkit.Must(t, syscall.Kill(pid, signal))
@@ -69,6 +72,7 @@ func TestExitWhileContainerdIsDown(t *testing.T) {
 	}
 	restartAndCheck("after containerd's return")
 
+	killContainerd()
 	testkit.Must(t, New(cfg).Terminate(t.Context(), DefaultGrace))
 	testkit.Must(t, New(cfg).Stop(t.Context()))
 	want["runs"] = "CONTAINER_EXITED 255 Unknown"
