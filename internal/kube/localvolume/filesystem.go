@@ -2,10 +2,12 @@ package localvolume
 
 import (
 	"fmt"
+	"path/filepath"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -14,6 +16,11 @@ import (
 func HasNodeFilesystem(pv *v1.PersistentVolume, id diskprobe.Identity) bool {
 	mode := ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem)
 	return mode == v1.PersistentVolumeFilesystem && id.Kind == diskprobe.Block && !id.Volatile
+}
+
+// FormatMark returns the marker for the formatting of a PV's device, by the kubelet or by a restore.
+func FormatMark(kubeletDir, pv string) blockdev.FormatMark {
+	return blockdev.FormatMark(filepath.Join(kubeletDir, "plugins/kubernetes.io/local-volume/formatting", pv+".json"))
 }
 
 // HasLeftClaim reports whether an operator has taken pv from the claim that the provisioner saw last. The

@@ -56,6 +56,7 @@ func busAddress(devices, disk string) string {
 		case unaddressed.MatchString(name):
 			return ""
 		case unplaced.MatchString(name):
+			// It adds nothing to the position.
 		case pciFunction.MatchString(name):
 			parts = []string{"pci", name} // it is unique without its bridges
 		case ataPort.MatchString(name):

@@ -96,27 +96,13 @@ func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (f
 	if v.Kind == Path || !isDevice(path) {
 		return filesystem{dir: path}, nil
 	}
-	device, err := blockdev.Open(path)
+	fsType, err := prepareDevice(ctx, v, path, format)
 	if err != nil {
 		return filesystem{}, err
 	}
-
-	content, err := device.Scan()
-	if err := errors.Join(err, device.Close()); err != nil {
-		return filesystem{}, err
-	}
-	fsType := content.Filesystem()
-	switch {
-	case content.Blank() && format:
-		fsType = cmp.Or(ptr.Deref(v.pv.Spec.Local.FSType, ""), "ext4")
-		if out, err := exec.CommandContext(ctx, "mkfs."+fsType, path).CombinedOutput(); err != nil {
-			return filesystem{}, fmt.Errorf("format %s: %w: %s", path, err, bytes.TrimSpace(out))
-		}
-	case content.Blank():
+	if fsType == "" {
 		fsType = "tmpfs"
 		path = "none"
-	case fsType == "":
-		return filesystem{}, fmt.Errorf("%s has no filesystem that can be mounted: %s", path, content)
 	}
 
 	mount, err := mountDetached(path, fsType, false)
@@ -128,6 +114,48 @@ func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (f
 		return filesystem{}, fmt.Errorf("mount %s: %w", path, err)
 	}
 	return filesystem{dir: "/proc/self/fd/" + strconv.Itoa(int(mount.Fd())), mount: mount}, nil
+}
+
+// prepareDevice returns the type of the filesystem on a device. It formats a blank device if format is set, and
+// otherwise returns "" for it. What an interrupted format has left counts as blank.
+func prepareDevice(ctx context.Context, v *Volume, path string, format bool) (fsType string, _ error) {
+	device, err := blockdev.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = device.Close() }() // read-only use; Wipe opens its own descriptor
+	content, err := device.Scan()
+	if err != nil {
+		return "", err
+	}
+	interrupted, err := v.formatMark.Covers(device)
+	isRemains := interrupted && (len(content.Names) == 0 || content.Unfinished)
+	switch {
+	case err != nil:
+		return "", err
+	case content.Filesystem() != "" && format:
+		return content.Filesystem(), v.formatMark.Remove() // The filesystem is about to get data.
+	case content.Filesystem() != "":
+		return content.Filesystem(), nil
+	case !content.Blank() && !isRemains:
+		return "", fmt.Errorf("%s has no filesystem that can be mounted: %s", path, content)
+	case !format:
+		return "", nil
+	}
+
+	if err := v.formatMark.Write(device); err != nil {
+		return "", err
+	}
+	if !content.Blank() {
+		if err := device.Wipe(); err != nil {
+			return "", err
+		}
+	}
+	fsType = cmp.Or(ptr.Deref(v.pv.Spec.Local.FSType, ""), "ext4")
+	if out, err := exec.CommandContext(ctx, "mkfs."+fsType, path).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("format %s: %w: %s", path, err, bytes.TrimSpace(out))
+	}
+	return fsType, v.formatMark.Remove()
 }
 
 // mountDetached mounts a filesystem, or shares it if it is mounted already, until the result is closed.

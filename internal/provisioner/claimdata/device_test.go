@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -39,10 +40,30 @@ func (n *testNode) overwrite(target Target, source Source) error {
 // onDisk calls use with the top directory of the filesystem on a device.
 func onDisk(t *testing.T, v *Volume, use func(dir string)) {
 	t.Helper()
+	v.formatMark = localvolume.FormatMark(t.TempDir(), v.pv.Name)
 	filesystem, err := openFilesystem(t.Context(), v, v.Path, true)
 	testkit.Must(t, err)
 	defer filesystem.close()
 	use(filesystem.dir)
+}
+
+func TestInterruptedFormatIsRepeated(t *testing.T) {
+	n := newTestNode(t)
+	v := n.device("db", corev1.PersistentVolumeFilesystem)
+	restore := func() error { return n.overwrite(Target{Volume: v}, archiveOf(v)) }
+	path, stubs := os.Getenv("PATH"), t.TempDir()
+	testkit.Must(t, os.WriteFile(stubs+"/mkfs.ext4", []byte("#!/bin/sh\necho remains >\"$1\"; kill -9 $$\n"), 0o700))
+	t.Setenv("PATH", stubs+":"+path)
+	if err := restore(); err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Fatalf("got %v, want the error of mkfs", err)
+	}
+
+	t.Setenv("PATH", path)
+	testkit.Must(t, restore())
+	if _, err := os.Stat(string(localvolume.FormatMark(n.cfg.Owner.Root, v.pv.Name))); !os.IsNotExist(err) {
+		t.Errorf("the marker remains: %v", err)
+	}
+	onDisk(t, v, func(dir string) { wantFiles(t, dir, newFiles()) })
 }
 
 func halfSwapped() files {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
@@ -170,6 +171,7 @@ func (s *Session) locateDisk(ctx context.Context, v *Volume) (place, error) {
 	if err := checkIdentity(ctx, v); err != nil {
 		return place{}, err
 	}
+	v.formatMark = localvolume.FormatMark(filepath.Dir(s.cfg.PodsDir), v.pv.Name)
 	_, err = os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return place{}, fmt.Errorf("%s does not exist: attach or mount its disk", v.Path)

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -78,6 +79,8 @@ type Volume struct {
 	pv    *corev1.PersistentVolume
 	claim *corev1.PersistentVolumeClaim
 
+	// formatMark is the kubelet's marker for the volume's device. locate sets it.
+	formatMark blockdev.FormatMark
 	// omittedPaths are the paths that Read omits, relative to the volume's top directory.
 	omittedPaths []string
 	// excludedPaths are those of them that the operator has chosen.

@@ -36,6 +36,7 @@ func (s Survey) Recognize(r Record, pv *v1.PersistentVolume, path string, found 
 	hasOnlyPath := !r.Identity.SurvivesReboot() && r.Identity.FilesystemUUID == "" && (pv != nil || !r.HasClaimData())
 	switch {
 	case r.Identity.InPlace(found):
+		// The address suffices.
 	case r.Path != path:
 		return r, false
 	case pv != nil && !isUnused && localvolume.Accepts(pv, found):

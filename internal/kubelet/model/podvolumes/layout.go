@@ -62,12 +62,6 @@ func (l Layout) DeviceMap(id ID) string {
 	return filepath.Join(string(l), "plugins", string(id.Kind), "volumeDevices", id.Dir)
 }
 
-// Formatting returns the path of the marker file that records that a local PersistentVolume's
-// device was blank and is being formatted.
-func (l Layout) Formatting(pv string) string {
-	return filepath.Join(string(l), "plugins/kubernetes.io/local-volume/formatting", pv+".json")
-}
-
 // SubPaths returns the directory of a pod's subPath bind mounts.
 func (l Layout) SubPaths(uid types.UID) string { return filepath.Join(l.Pod(uid), "volume-subpaths") }
 

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -17,9 +16,9 @@ import (
 	"k8s.io/mount-utils"
 	utilexec "k8s.io/utils/exec"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
-	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
@@ -43,7 +42,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 			return "", err
 		case mountInfo == nil: // nothing is mounted here
 		case isMountOf(mountInfo, dev):
-			return point, h.forgetFormatting(v.Dir)
+			return point, h.formatMark(v.Dir).Remove()
 		default:
 			return "", fmt.Errorf("%s is mounted on %s instead of %s: unmount it", mountInfo.Source, point, dev.Path)
 		}
@@ -66,7 +65,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		return "", err
 	}
 
-	interrupted, err := h.formatWasInterrupted(v.Dir, dev)
+	interrupted, err := h.formatMark(v.Dir).Covers(dev)
 	if err != nil {
 		return "", err
 	}
@@ -79,7 +78,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		if err := canFormat(plan.fsType); err != nil {
 			return "", fmt.Errorf("%s is blank: %w", dev.Path, err)
 		}
-		if err := h.beginFormatting(v.Dir, dev); err != nil {
+		if err := h.formatMark(v.Dir).Write(dev); err != nil {
 			return "", err
 		}
 		if plan.wipe {
@@ -103,7 +102,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	if err := h.formatAndMount(ctx, dev.Path, target, plan, options); err != nil {
 		return "", errors.Join(err, os.Remove(target))
 	}
-	return target, h.forgetFormatting(v.Dir)
+	return target, h.formatMark(v.Dir).Remove()
 }
 
 // isMountOf reports whether m is a mount of the filesystem on dev.
@@ -275,46 +274,8 @@ func topMountOn(path string) (*mountinfo.Info, error) {
 	return nil, fmt.Errorf("%s is mounted but missing from the mount table", path)
 }
 
-// formatMark is the marker file that proves that a device was blank when formatting began.
-type formatMark struct {
-	Version int               `json:"version"`
-	Device  blockdev.Identity `json:"device"`
-}
-
-const formatMarkVersion = 1
-
-// formatWasInterrupted reports whether an earlier attempt began to format the device.
-func (h *Host) formatWasInterrupted(pv string, dev *blockdev.Device) (bool, error) {
-	data, err := os.ReadFile(h.layout.Formatting(pv))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	mark, err := statefile.Decode[formatMark](pv, data, formatMarkVersion)
-	if err != nil {
-		return false, nil // a marker that is truncated or of another version does not show that the device was blank
-	}
-	return mark.Device.Same(dev.Identity()), nil
-}
-
-// beginFormatting durably records that the device was blank, now or at an earlier attempt.
-func (h *Host) beginFormatting(pv string, dev *blockdev.Device) error {
-	path := h.layout.Formatting(pv)
-	if err := makeDir(filepath.Dir(path)); err != nil {
-		return err
-	}
-	return statefile.Save(path, formatMark{formatMarkVersion, dev.Identity()})
-}
-
-// forgetFormatting removes the marker that beginFormatting wrote, if there is one.
-func (h *Host) forgetFormatting(pv string) error {
-	err := os.Remove(h.layout.Formatting(pv))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
+func (h *Host) formatMark(pv string) blockdev.FormatMark {
+	return localvolume.FormatMark(string(h.layout), pv)
 }
 
 // volumeKey returns the lock key of a PersistentVolume. A caller that also locks a deviceKey locks

@@ -334,25 +334,25 @@ func TestDiskHalfMade(t *testing.T) {
 	}
 	refused("no mark")
 
-	testkit.Must(t, makeDir(filepath.Dir(h.layout.Formatting("pv-1"))))
+	testkit.Must(t, makeDir(filepath.Dir(string(h.formatMark("pv-1")))))
 	for _, text := range []string{"", "{", `{"version":2}`, `{"version":1,"device":{"size":33554432}}`} {
-		write(t, h.layout.Formatting("pv-1"), text)
+		write(t, string(h.formatMark("pv-1")), text)
 		refused("the mark " + text)
 	}
 	elsewhere, err := blockdev.Open(testenv.LoopDevice(t, 32<<20))
 	testkit.Must(t, err)
-	testkit.Must(t, h.beginFormatting("pv-1", elsewhere))
+	testkit.Must(t, h.formatMark("pv-1").Write(elsewhere))
 	testkit.Must(t, elsewhere.Close())
 	refused("the mark of another device")
 
 	dev, err := blockdev.Open(device)
 	testkit.Must(t, err)
-	testkit.Must(t, h.beginFormatting("pv-1", dev))
+	testkit.Must(t, h.formatMark("pv-1").Write(dev))
 	testkit.Must(t, dev.Close())
 	path, err := setUpFor(t, h, uid, v)
 	testkit.Must(t, err)
 	write(t, filepath.Join(path, "file"), "data")
-	if exists(h.layout.Formatting("pv-1")) {
+	if exists(string(h.formatMark("pv-1"))) {
 		t.Error("the mark outlives the format")
 	}
 }
@@ -415,7 +415,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 		dev, err := blockdev.Open(device)
 		testkit.Must(t, err)
 		defer func() { testkit.Must(t, dev.Close()) }()
-		testkit.Must(t, h.beginFormatting("pv-1", dev))
+		testkit.Must(t, h.formatMark("pv-1").Write(dev))
 	}
 	mountGlobal := func(t *testing.T, h *Host, device string) {
 		t.Helper()
@@ -479,7 +479,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			path, err := setUpFor(t, next, uid, v)
 			testkit.Must(t, err)
 			write(t, filepath.Join(path, "file"), "data")
-			if exists(h.layout.Formatting("pv-1")) {
+			if exists(string(h.formatMark("pv-1"))) {
 				t.Error("the mark is left")
 			}
 			testkit.Must(t, next.TearDown(t.Context(), uid, v.ID))
