@@ -37,9 +37,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		LinksFile:         in.Path(instance.OwnerLinks),
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
-		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf040),
-		WaitForHostDisks:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf060),
-		WaitForSubmounts:  ptr.Deref(c.Disks.WaitForMounts, in.Defaults >= instance.DefaultsOf070),
+		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, true),
 		EvictionThreshold: c.DiskEvictionThreshold(in),
 	}
 	if c.Disks.Confine {

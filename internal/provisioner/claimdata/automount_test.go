@@ -38,7 +38,7 @@ func TestPathsBelowAutomountPointAreNotTouched(t *testing.T) {
 func TestAbsentAutomountDisk(t *testing.T) {
 	testenv.Need(t, "root")
 	n := newTestNode(t)
-	n.cfg.WaitForDisks, n.cfg.WaitForHostDisks = false, false
+	n.cfg.WaitForDisks = false
 	point, dir := n.path("usb"), n.path("usb/photos")
 	claim := n.hostPath("db", "usb/db", oldFiles())
 	fs := hangingfs.Mount(t, point)

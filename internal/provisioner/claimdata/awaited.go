@@ -16,7 +16,7 @@ import (
 
 // AwaitedHostDisk returns why a container would wait for the disk of a hostPath volume with data, or nil. subPath may be empty.
 func (g *Gate) AwaitedHostDisk(ctx context.Context, path, subPath string) *health.Problem {
-	return g.awaitedDisk(ctx, HostDirectory(path), subPath, g.cfg.WaitForHostDisks)
+	return g.awaitedDisk(ctx, HostDirectory(path), subPath)
 }
 
 // AwaitedClaimDisk is [Gate.AwaitedHostDisk] for a bound claim.
@@ -25,13 +25,13 @@ func (g *Gate) AwaitedClaimDisk(ctx context.Context, pv *corev1.PersistentVolume
 	if err != nil {
 		return nil // Only its driver knows the state of such a volume.
 	}
-	return g.awaitedDisk(ctx, v, subPath, g.cfg.WaitForDisks)
+	return g.awaitedDisk(ctx, v, subPath)
 }
 
-func (g *Gate) awaitedDisk(ctx context.Context, v *Volume, subPath string, wait bool) *health.Problem {
+func (g *Gate) awaitedDisk(ctx context.Context, v *Volume, subPath string) *health.Problem {
 	err := g.CheckResponds(ctx, g.confine(v.Path))
 	if err == nil {
-		err = g.checkPresent(ctx, v, subPath, wait)
+		err = g.checkPresent(ctx, v, subPath)
 	}
 	if missing, ok := errors.AsType[*MissingDiskError](err); ok {
 		return &health.Problem{Message: missing.cause(), Hint: missing.remedy()}
@@ -43,12 +43,12 @@ func (g *Gate) awaitedDisk(ctx context.Context, v *Volume, subPath string, wait 
 }
 
 // checkPresent returns an error if a container would wait for the disk of a volume, whose filesystem responds.
-func (g *Gate) checkPresent(ctx context.Context, v *Volume, subPath string, wait bool) error {
+func (g *Gate) checkPresent(ctx context.Context, v *Volume, subPath string) error {
 	path := g.pathOf(v)
 	switch v.Kind {
 	case Path:
-		missing, waits := g.findMissingDisk(v, wait)
-		if missing == nil || !waits || (subPath != "" && missing.Spares(filepath.Join(path, subPath))) {
+		missing := g.findMissingDisk(v)
+		if missing == nil || !g.cfg.WaitForDisks || (subPath != "" && missing.Spares(filepath.Join(path, subPath))) {
 			return nil
 		}
 		return missing
@@ -65,14 +65,13 @@ func (g *Gate) checkPresent(ctx context.Context, v *Volume, subPath string, wait
 	}
 }
 
-// findMissingDisk returns the missing disk of a Path, or nil, and whether pods wait for it. wait is the setting for
-// the volume's own disk.
-func (g *Gate) findMissingDisk(v *Volume, wait bool) (_ *MissingDiskError, waits bool) {
+// findMissingDisk returns the missing disk of a Path, or nil.
+func (g *Gate) findMissingDisk(v *Volume) *MissingDiskError {
 	path := g.confine(v.Path)
 	if missing, ok := errors.AsType[*MissingDiskError](g.checkDisk(path)); ok || !v.showsSubmounts() {
-		return missing, wait
+		return missing
 	}
-	return g.checkSubmounts(path), g.cfg.WaitForSubmounts
+	return g.checkSubmounts(path)
 }
 
 // showsSubmounts is false for a local PersistentVolume, which is mounted without its submounts.

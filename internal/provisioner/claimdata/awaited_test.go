@@ -13,8 +13,6 @@ import (
 func TestAwaitedHostDisk(t *testing.T) {
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
 	n := newTestNode(t)
-	n.cfg.WaitForHostDisks = true
-	n.cfg.WaitForSubmounts = true
 	gate, dir := New(n.cfg), n.path("disk")
 	want := func(path, subPath, cause string) {
 		t.Helper()

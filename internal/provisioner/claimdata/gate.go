@@ -86,13 +86,9 @@ type Config struct {
 	// ConfineDir, if set, takes the place of the host's root directory for the volumes that are in no
 	// pool, so that the node writes nothing outside its own root directory.
 	ConfineDir string
-	// WaitForDisks makes a pod wait while the disk of its volume is not mounted. Otherwise that is
-	// only a warning.
+	// WaitForDisks makes a pod wait while the disk of its volume, or a disk below its hostPath, is not mounted.
+	// Otherwise that is only a warning.
 	WaitForDisks bool
-	// WaitForHostDisks is WaitForDisks for a pod's own hostPath volumes.
-	WaitForHostDisks bool
-	// WaitForSubmounts is WaitForDisks for the disks that are mounted below a hostPath.
-	WaitForSubmounts bool
 	// EvictionThreshold is as in [ondemand.Config].
 	EvictionThreshold func(size int64) int64
 }

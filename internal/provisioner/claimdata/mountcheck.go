@@ -42,7 +42,7 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 	if err := g.checkAutomount(ctx, v); err != nil {
 		return err
 	}
-	return afterDisk(g.checkDiskForPod(v, g.cfg.WaitForDisks), func() error { return g.checkFiles(ctx, v) })
+	return afterDisk(g.checkDiskForPod(v), func() error { return g.checkFiles(ctx, v) })
 }
 
 // afterDisk runs check unless errDisk says that the volume's own disk is unusable. The error of check comes before
@@ -111,16 +111,16 @@ func (g *Gate) CheckHostPath(path string) error {
 
 // CheckHostData is [Gate.CheckHostPath] for a volume with data, whose disks the pod must also wait for.
 func (g *Gate) CheckHostData(path string) error {
-	errDisk := g.checkDiskForPod(HostDirectory(path), g.cfg.WaitForHostDisks)
+	errDisk := g.checkDiskForPod(HostDirectory(path))
 	return afterDisk(errDisk, func() error { return g.CheckHostPath(path) })
 }
 
 // checkDiskForPod records which disk a volume is on, or that its disk is missing. A missing disk is an
 // error only if the pod is to wait.
-func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
+func (g *Gate) checkDiskForPod(v *Volume) error {
 	path := g.confine(v.Path)
 	showsSubmounts := v.showsSubmounts()
-	missing, wait := g.findMissingDisk(v, wait)
+	missing := g.findMissingDisk(v)
 	if missing == nil {
 		g.setMissing(v.Claim, nil)
 		// Neither a full disk nor a damaged record may block a pod from its data.
@@ -132,6 +132,7 @@ func (g *Gate) checkDiskForPod(v *Volume, wait bool) error {
 		return nil
 	}
 
+	wait := g.cfg.WaitForDisks
 	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(missing.Path), waits: wait}
 	found.point, _ = mountPointOf(found.resolved) // The check has just read the mount table.
 	g.setMissing(v.Claim, &found)

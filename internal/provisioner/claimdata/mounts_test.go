@@ -93,7 +93,7 @@ func TestMissingDisk(t *testing.T) {
 	wantError(t, gate.Takeover(n.path("mistyped")), "is not the hostDir")
 }
 
-func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
+func TestMissingDiskWithoutWaiting(t *testing.T) {
 	n, v := unmountedVolume(t)
 	n.cfg.WaitForDisks = false
 	gate := New(n.cfg)
@@ -111,10 +111,10 @@ func TestUpgradedNodeOnlyWarnsOfMissingDisk(t *testing.T) {
 
 func TestMissingDiskOfHostDirectory(t *testing.T) {
 	testenv.Need(t, "root")
-	for name, waits := range map[string]bool{"a new node": true, "an upgraded node": false} {
+	for name, waits := range map[string]bool{"the default": true, "without waiting": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			n.cfg.WaitForHostDisks = waits
+			n.cfg.WaitForDisks = waits
 			gate, dir := New(n.cfg), n.path("disk/photos")
 			disktest.Tmpfs(t, n.path("disk"))
 			testkit.Must(t, gate.CheckHostData(dir))

@@ -49,11 +49,11 @@ func TestMissingSubmount(t *testing.T) {
 	}{
 		"it is mounted again": {true, func(t *testing.T, _ *Gate, dir string) { disktest.Mount(t, disk, dir+"/films", "ext4") }},
 		"a takeover":          {true, func(t *testing.T, gate *Gate, dir string) { testkit.Must(t, gate.Takeover(dir)) }},
-		"an upgraded node":    {false, func(t *testing.T, gate *Gate, dir string) { testkit.Must(t, gate.Takeover(dir)) }},
+		"without waiting":     {false, func(t *testing.T, gate *Gate, dir string) { testkit.Must(t, gate.Takeover(dir)) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			n.cfg.WaitForSubmounts = test.waits
+			n.cfg.WaitForDisks = test.waits
 			dir := n.path("media")
 			disktest.Mount(t, disk, dir+"/films", "ext4")
 			disktest.Mount(t, disk, dir+"/usb", "ext4")
@@ -99,7 +99,6 @@ func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
 	disk := testenv.LoopDevice(t, 64<<20)
 	disktest.Mkfs(t, "ext4", disk)
 	n := newTestNode(t)
-	n.cfg.WaitForSubmounts = true
 	gate, dir := New(n.cfg), n.path("media")
 	disktest.Mount(t, disk, dir+"/films", "ext4")
 	disktest.Mount(t, disk, dir+"/tv/usb", "ext4")

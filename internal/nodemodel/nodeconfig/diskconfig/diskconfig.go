@@ -38,8 +38,7 @@ type Config struct {
 	// StorageClassMap lists the classes whose volumes are discovered in a directory.
 	StorageClassMap map[string]DiskClass `json:"storageClassMap,omitempty"`
 	// WaitForMounts makes a pod wait while the disk of its hostPath, local or adopted volume is not
-	// mounted. Otherwise it starts, and the node warns. Default: true. On a node that was created before
-	// 0.6.0, a pod does not wait for its own hostPath by default, and before 0.4.0 for no volume.
+	// mounted. Otherwise it starts, and the node warns. Default: true.
 	WaitForMounts *bool `json:"waitForMounts,omitempty"`
 	// Confine prevents pods from writing outside the root directory and the pools, as suits a copy of
 	// another node. It cannot be combined with StorageClassMap or AdoptFrom. Default: false.
