@@ -89,7 +89,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
 		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
-		custom("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.enforcesPolicies), nil }),
+		custom("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client, s.cfg.EnforcesPolicies), nil }),
 		custom("HoldfastBacklog", func() (admission.Interface, error) {
 			return backlogPlugin{a.informers.Core().V1().Pods().Lister()}, nil
 		}),

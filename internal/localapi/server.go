@@ -90,6 +90,8 @@ type Config struct {
 	Preemption bool
 	// Security contains optional restrictions.
 	Security Security
+	// EnforcesPolicies is whether NetworkPolicies have an effect. Otherwise the server warns that they have none.
+	EnforcesPolicies bool
 	// ExtendedPodFields is the argument of [podgates.Set]. It applies to the whole process.
 	ExtendedPodFields bool
 	// Metrics receives the store's metrics. May be nil.
@@ -144,11 +146,10 @@ func (c Config) secondaryRange() net.IPNet {
 
 // A Server is one embedded API.
 type Server struct {
-	// ConnectKubelet sets the first two fields, and ConnectNetwork the third. Each may be nil.
-	dialKubelet      utilnet.DialFunc
-	staticPods       claimprotection.StaticPods
-	enforcesPolicies func() bool
-	annotatePod      PodAnnotator
+	// ConnectKubelet sets the first two fields. Each may be nil.
+	dialKubelet utilnet.DialFunc
+	staticPods  claimprotection.StaticPods
+	annotatePod PodAnnotator
 	// Set by ConnectProvisioner, ConnectPorts and ConnectApplications; may be nil.
 	checkClaim binder.ClaimCheck
 	admitPorts binder.PortAdmission

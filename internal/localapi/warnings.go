@@ -25,16 +25,11 @@ type warnings struct {
 	*admission.Handler
 
 	client kubernetes.Interface
-	// enforcesPolicies reports whether the node enforces NetworkPolicies. It is nil if the node never
-	// does.
-	enforcesPolicies func() bool
+	// enforcesPolicies is whether the node enforces NetworkPolicies.
+	enforcesPolicies bool
 }
 
-// ConnectNetwork lets the server find out whether NetworkPolicies have an effect. Without it the
-// server warns that they have none. It must be called before Run.
-func (s *Server) ConnectNetwork(enforcesPolicies func() bool) { s.enforcesPolicies = enforcesPolicies }
-
-func newWarnings(client kubernetes.Interface, enforcesPolicies func() bool) warnings {
+func newWarnings(client kubernetes.Interface, enforcesPolicies bool) warnings {
 	return warnings{admission.NewHandler(admission.Create, admission.Update), client, enforcesPolicies}
 }
 
@@ -70,7 +65,7 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	}
 	switch obj := a.GetObject().(type) {
 	case *networking.NetworkPolicy:
-		if w.enforcesPolicies == nil || !w.enforcesPolicies() {
+		if !w.enforcesPolicies {
 			warning.AddWarning(ctx, "", advice.NetworkPolicy(obj.Name))
 		}
 	case *flowcontrol.FlowSchema, *flowcontrol.PriorityLevelConfiguration:

@@ -63,21 +63,11 @@ func policyProblems(err error) []health.Problem {
 	}}
 }
 
-// EnforcesPolicies reports whether NetworkPolicies have an effect. At the first start after an
-// upgrade it is false until the API has been queried.
-func (s *Services) EnforcesPolicies() bool {
-	if setting := s.cfg.Node.Network.EnforcePolicies; setting != nil {
-		return *setting
-	}
-	current := s.state.Load()
-	return current != nil && !current.IgnorePolicies
-}
-
 // runPolicies enforces NetworkPolicies, or reports that they have no effect. It closes ready once no pod can
 // start before its policies are known.
 func (s *Services) runPolicies(ctx context.Context, ready chan<- struct{}) error {
 	defer func() { _ = s.runtime.Close() }() // nothing is buffered
-	if !s.EnforcesPolicies() {
+	if !s.cfg.Node.Network.EnforcesPolicies() {
 		if err := netpolicy.Remove(s.cfg.Instance.ID); err != nil {
 			s.cfg.Log.Error("NetworkPolicies stay in effect although enforcement is off", "err", err)
 		}
@@ -97,7 +87,7 @@ func (s *Services) runPolicies(ctx context.Context, ready chan<- struct{}) error
 // Intercept is a gRPC interceptor for the kubelet's calls of the runtime. It delays a pod's
 // containers until its NetworkPolicies apply.
 func (s *Services) Intercept(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	if !s.EnforcesPolicies() {
+	if !s.cfg.Node.Network.EnforcesPolicies() {
 		return invoke(ctx, method, req, reply, conn, opts...)
 	}
 	return s.policies.Intercept(ctx, method, req, reply, conn, invoke, opts...)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
-	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -57,10 +56,7 @@ type Services struct {
 	records   *clusterdns.Publisher
 	policies  *netpolicy.Enforcer
 	runtime   *grpc.ClientConn // the enforcer's connection to the container runtime
-
-	// Until settled is closed, state is the state of the last start, which may be nil.
-	state   atomic.Pointer[state]
-	settled chan struct{}
+	saved     state            // as it was at the start
 }
 
 // NewServices creates the components, and starts none.
@@ -71,13 +67,12 @@ func NewServices(cfg ServicesConfig) (*Services, error) {
 	}
 
 	factory := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(dropManagedFields))
-	last, err := loadState(cfg.Instance)
+	saved, err := loadState(cfg.Instance)
 	if err != nil {
 		return nil, err
 	}
 
-	s := &Services{cfg: cfg, client: client, informers: factory, settled: make(chan struct{})}
-	s.state.Store(last)
+	s := &Services{cfg: cfg, client: client, informers: factory, saved: saved}
 	s.proxies, err = s.newProxies()
 	if err != nil {
 		return nil, err
@@ -112,7 +107,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 
 	var proxies []*serviceproxy.Proxy
 	for _, n := range networks {
-		n.Allowed = cfg.Node.Network.Access(in).AllowedIn(iptables.FamilyOf(n.PodSubnet.Addr()))
+		n.Allowed = cfg.Node.Network.Access().AllowedIn(iptables.FamilyOf(n.PodSubnet.Addr()))
 		proxy, err := serviceproxy.New(serviceproxy.Config{
 			Network:        n,
 			NodeName:       cfg.Node.NodeName,
@@ -122,7 +117,6 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 			Client:         s.client.CoreV1(),
 			Ports:          cfg.Ports,
 			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),
-			Unpinned:       s.unpinned,
 			Report:         cfg.Status.Reporter("service proxy for "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			ReportStatus:   cfg.Status.Reporter("load balancers in "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			Log:            cfg.Log.With("component", "serviceproxy"),
@@ -163,7 +157,11 @@ func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 // AddLate adds the components that need the API. Components added after it start once pods can reach
 // the DNS server and the API's Service, and NetworkPolicies are known.
 func (s *Services) AddLate(g *rungroup.Group) {
-	g.AddReady("network state", s.settle, s.settled)
+	g.Add("load balancer handover", func(ctx context.Context) error {
+		s.handOverLoadBalancers(ctx)
+		<-ctx.Done()
+		return nil
+	})
 	g.Add("DNS records", s.records.Run)
 	g.AddReady("service informers", func(ctx context.Context) error {
 		s.informers.Start(ctx.Done())

@@ -97,7 +97,7 @@ type Config struct {
 	// NodePorts are the TCP ports on the gateway address that pods may reach, the API's first.
 	// Default: none.
 	NodePorts []int
-	// Access limits the connections of other hosts to pods. Default: no limit.
+	// Access lists the networks whose hosts may connect to pods. Default: none.
 	Access podnet.Access
 	// CgroupParent is the parent cgroup of all pods ("/holdfast-ID"). It is used only to find and
 	// kill remaining processes.

@@ -56,6 +56,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		Names:             a.addresses.Names(),
 		MoreNames:         a.addresses.DynamicNames,
 		TokenIssuer:       env.cfg.ServiceAccountIssuer,
+		EnforcesPolicies:  !env.externalRuntime() && env.cfg.Network.EnforcesPolicies(),
 		ExtendedPodFields: env.storesExtendedPodFields(),
 		Preemption:        env.cfg.PreemptsPods(env.in),
 		AdminRenewed:      writeKubeconfig,

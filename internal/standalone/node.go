@@ -75,7 +75,6 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		if n.services, err = newServices(env, n.api, n.runtime, n.hostPorts); err != nil {
 			return nil, err
 		}
-		n.api.ConnectNetwork(n.services.EnforcesPolicies)
 	}
 	if n.storage, err = newStorage(env, n.api); err != nil {
 		return nil, err

@@ -93,7 +93,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	cfg := nodeconfig.RuntimeHost(env.in, env.logger(componentRuntime), env.cfg.Progress)
 	cfg.RuntimeDir = dir
 	cfg.NodePorts = ports
-	cfg.Access = env.cfg.Network.Access(env.in)
+	cfg.Access = env.cfg.Network.Access()
 	cfg.Registries = access
 	cfg.Proxy = env.cfg.Images.Proxy
 	cfg.MaxConcurrentDownloads = env.cfg.Images.MaxConcurrentDownloads

@@ -7,8 +7,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 // hasIngress returns a check of the addresses in a LoadBalancer's status, separated by spaces.
@@ -102,21 +100,16 @@ func TestServicesAndTheLAN(t *testing.T) {
 		))
 		n.kubectl("delete", "service", "blog")
 	})
-	n.subtest("upgrade", func(t *testing.T) {
-		kill(t, n.report().PID)
-		predate030(t, n)
-		n.up()
-		n.eventually("nothing is cut off", allOf(w.lan.serves(pod4), w.lan.serves(pod6), w.lan.serves(hostAddress+":80", "from shop")))
-		n.eventually("both are warnings", n.hasWarning("network.allowedNetworks", "annotate -n default service shop holdfast.dev/pinned=true"))
-		n.repair(health.LoadBalancerIPIgnored, "shop")
-		n.eventually("the remedy works", allOf(w.lan.refuses("tcp", hostAddress+":80"), w.lan.serves(second+":80", "from shop")))
-	})
 	n.subtest("allowed networks", func(t *testing.T) {
 		w.host.run(t, "iptables -P FORWARD DROP")
 		restart(t, "allowedNetworks: [198.51.100.0/24]")
 		n.eventually("the listed network is admitted", allOf(
 			w.lan.serves(pod4), w.lan.reachesTLS(api), w.lan.serves(clusterIP, "from shop"), w.lan.serves(appliance, "appliance "+hostAddress), w.lan.drops(pod6),
 		))
+	})
+	n.subtest("all networks", func(t *testing.T) {
+		restart(t, `allowedNetworks: [0.0.0.0/0, "::/0"]`)
+		n.eventually("every host is admitted", allOf(w.lan.serves(pod4), w.lan.serves(pod6), n.hasNoProblem))
 	})
 	n.subtest("another load balancer", func(t *testing.T) {
 		const virtual = "203.0.113.8"

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -188,19 +187,18 @@ func TestNetworkPolicy(t *testing.T) {
 		n.running("selected")
 		n.kubectl("delete", "pod", "selected", "unselected")
 	})
-	n.subtest("upgrade of a node with policies", func(t *testing.T) {
+	n.subtest("enforcement is off", func(t *testing.T) {
 		kill(t, n.report().PID)
-		w.host.run(t, "nft delete table "+table)
-		predate030(t, n)
+		n.flags = w.configFlags(t, append(settings, "network: {enforcePolicies: false}")...)
 		n.up()
 		n.eventually("it warns and cuts nothing off", allOf(n.hasWarning(`NetworkPolicy "default/web" is not enforced`), hasNoTable, reaches(other)))
 		if out := n.kubectlIn(networkPolicy("new", "new", "policyTypes: [Ingress]"), "apply", "-f", "-"); !strings.Contains(out, "is not enforced") {
 			t.Errorf("no warning: %s", out)
 		}
 		kill(t, n.report().PID)
-		n.flags = w.configFlags(t, append(settings, "network: {enforcePolicies: true}")...)
+		n.flags = w.configFlags(t, settings...)
 		n.up()
-		n.eventually("the setting turns enforcement on", allOf(other.drops(toWeb[0]), reaches(client)))
+		n.eventually("the default is to enforce", allOf(other.drops(toWeb[0]), reaches(client)))
 	})
 	n.subtest("removal", func(*testing.T) {
 		n.kubectl("delete", "networkpolicies", "--all")
@@ -218,21 +216,6 @@ func (n *node) hasWarning(texts ...string) func() error {
 			fmt.Fprintln(&all, warning, warning.Hint)
 		}
 		return containsAll(all.String(), texts...)
-	}
-}
-
-// predate030 gives a stopped node the identity file of 0.2.0.
-func predate030(t *testing.T, n *node) {
-	t.Helper()
-	path := n.openInstance().Path("instance.json")
-	var record map[string]any
-	if err := json.Unmarshal(readBytes(t, path), &record); err != nil {
-		t.Fatal(err)
-	}
-	delete(record, "defaults")
-	data, err := json.Marshal(record)
-	if err := errors.Join(err, os.WriteFile(path, data, 0o600)); err != nil {
-		t.Fatal(err)
 	}
 }
 

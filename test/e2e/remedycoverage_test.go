@@ -18,11 +18,11 @@ var withoutCommand = strings.Fields(`
 	ImageListFailed IneffectiveField IngressCertificateExpiring IngressCertificateMissing IngressServiceMissing
 	IngressWithoutController LoadBalancerIPUnavailable LogFlood ManifestSuspicious MemoryNearLimit MirrorPodFailed MountFailed
 	NetworkPolicyFailed NetworkPolicyNotEnforced NodeNotReady NodeUnhealthy NodeUpdateRejected OutOfMemory
-	PlaintextSecrets PluginNotRegistered PodConflict PodNetworkContested PodNetworkOpen PodSyncFailed PodUnschedulable ProbeCannotRun PruneFailed
+	PlaintextSecrets PluginNotRegistered PodConflict PodNetworkContested PodSyncFailed PodUnschedulable ProbeCannotRun PruneFailed
 	ReadinessFlapping ReservedCPUsUnavailable ResizeDeferred ResizeInfeasible RolloutSharesData RunningFromCheckpoint RunsOverlap
 	RuntimeDatabaseReset RuntimeDown ScrapeFailing ServicePortInUse ServiceRangeOverlaps ServiceRulesFailed ServiceWithoutEndpoints
 	SourceUnreadable StandardPathUnavailable StaticPodNotStopped StatusIncomplete StoreDiskFull StoreFull StoreWritesHeavy TargetPortMissing TargetPortRefused
-	VolumeFilling VolumeFillsDisk VolumeFull VolumeHeld VolumeOverSize VolumeQuotaLost VolumeUnavailable WatchFailing`)
+	VolumeFilling VolumeFillsDisk VolumeFull VolumeHeld VolumeOverSize VolumeQuotaLost WatchFailing`)
 
 // TestEveryRemedyIsRun checks that each problem code has a test that runs its remedy, or is listed above.
 func TestEveryRemedyIsRun(t *testing.T) {

@@ -8,8 +8,6 @@ const (
 	PodNetworkBlocked Code = "PodNetworkBlocked"
 	// PodNetworkContested means that a network manager of the host keeps detaching pods from their bridge.
 	PodNetworkContested Code = "PodNetworkContested"
-	// PodNetworkOpen means that an upgraded node still admits every host that has a route to its pods.
-	PodNetworkOpen Code = "PodNetworkOpen"
 	// ServiceRulesFailed means that changes to Services do not reach the firewall.
 	ServiceRulesFailed Code = "ServiceRulesFailed"
 	// ServiceRangeOverlaps means that another network of the host uses part of the Service range.
@@ -22,8 +20,6 @@ const (
 	LoadBalancerContested Code = "LoadBalancerContested"
 	// LoadBalancerIPUnavailable means that a LoadBalancer requests an address that the host does not have.
 	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
-	// LoadBalancerIPIgnored means that a LoadBalancer that an older release created is still served on all addresses, although it requests one.
-	LoadBalancerIPIgnored Code = "LoadBalancerIPIgnored"
 	// NetworkPolicyNotEnforced means that a NetworkPolicy has no effect, because enforcement is off.
 	NetworkPolicyNotEnforced Code = "NetworkPolicyNotEnforced"
 	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start.

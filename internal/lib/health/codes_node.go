@@ -49,7 +49,4 @@ const (
 
 	// containerd is not running, or does not respond.
 	RuntimeDown Code = "RuntimeDown"
-
-	// A local volume or its disk needs attention.
-	VolumeUnavailable Code = "VolumeUnavailable"
 )

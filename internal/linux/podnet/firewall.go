@@ -65,11 +65,7 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 const solicited = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT"
 
 func (n Net) forwardRules(subnet netip.Prefix) []string {
-	rules := []string{"-i " + n.Bridge + " -j ACCEPT"}
-	if !n.Access.Restricted {
-		return append(rules, "-o "+n.Bridge+" -j ACCEPT")
-	}
-	rules = append(rules, fmt.Sprintf("-o %s %s -j ACCEPT", n.Bridge, solicited))
+	rules := []string{"-i " + n.Bridge + " -j ACCEPT", fmt.Sprintf("-o %s %s -j ACCEPT", n.Bridge, solicited)}
 	for _, allowed := range n.Access.AllowedIn(iptables.FamilyOf(subnet.Addr())) {
 		rules = append(rules, fmt.Sprintf("-s %s -o %s -j ACCEPT", allowed, n.Bridge))
 	}
@@ -79,9 +75,6 @@ func (n Net) forwardRules(subnet netip.Prefix) []string {
 // restrictInput returns the INPUT rules that apply n.Access to the bridge's address. The FORWARD rules
 // do not cover that address, and Linux accepts packets for it on every interface.
 func (n Net) restrictInput(subnet netip.Prefix) []string {
-	if !n.Access.Restricted {
-		return nil
-	}
 	rules := []string{"-i " + n.Bridge + " -j RETURN", "-i lo -j RETURN", solicited + " -j RETURN"}
 	for _, allowed := range n.Access.AllowedIn(iptables.FamilyOf(subnet.Addr())) {
 		rules = append(rules, fmt.Sprintf("-s %s -j RETURN", allowed))

@@ -48,11 +48,9 @@ type Net struct {
 }
 
 // Access says which other hosts may connect to the addresses of pods and of the bridge, given a
-// route. It does not affect host ports and Services. The zero value admits all.
+// route. It does not affect host ports and Services. The zero value admits none.
 type Access struct {
-	// Restricted drops the connections from all networks but Allowed.
-	Restricted bool
-	Allowed    []netip.Prefix
+	Allowed []netip.Prefix
 }
 
 // AllowedIn returns the allowed networks of one family.

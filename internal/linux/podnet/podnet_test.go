@@ -115,6 +115,7 @@ func TestCheckSubnet(t *testing.T) {
 
 func TestChains(t *testing.T) {
 	n := Net{ID: "abcdef012345", Bridge: "hf-abcdef012345", Subnet: netip.MustParsePrefix("10.77.3.0/24"), AgentPorts: []int{6443, 10250}}
+	n.Access.Allowed = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/64")}
 	var got strings.Builder
 	for _, c := range n.chains(n.Subnet) {
 		if len(c.name) > 28 {
@@ -127,12 +128,19 @@ func TestChains(t *testing.T) {
 :HOLDFAST-abcdef012345-IN - [0:0]
 -A HOLDFAST-abcdef012345-IN -i hf-abcdef012345 -d 10.77.3.1/32 -p tcp -m tcp --dport 6443 -j ACCEPT
 -A HOLDFAST-abcdef012345-IN -i hf-abcdef012345 -d 10.77.3.1/32 -p tcp -m tcp --dport 10250 -j ACCEPT
+-A HOLDFAST-abcdef012345-IN -i hf-abcdef012345 -j RETURN
+-A HOLDFAST-abcdef012345-IN -i lo -j RETURN
+-A HOLDFAST-abcdef012345-IN -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j RETURN
+-A HOLDFAST-abcdef012345-IN -s 192.0.2.0/24 -j RETURN
+-A HOLDFAST-abcdef012345-IN -d 10.77.3.0/24 -j DROP
 COMMIT
 FORWARD -j HOLDFAST-abcdef012345-FWD
 *filter
 :HOLDFAST-abcdef012345-FWD - [0:0]
 -A HOLDFAST-abcdef012345-FWD -i hf-abcdef012345 -j ACCEPT
--A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -j ACCEPT
+-A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT
+-A HOLDFAST-abcdef012345-FWD -s 192.0.2.0/24 -o hf-abcdef012345 -j ACCEPT
+-A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -j DROP
 COMMIT
 POSTROUTING -j HOLDFAST-abcdef012345-NAT
 *nat

@@ -120,10 +120,6 @@ func (s *recordSet) addEndpoints(service string, slice *discoveryv1.EndpointSlic
 			}
 			s.addBackend(service, host, addr, ports)
 			s.addNamedPorts(service, host, addr, ports)
-			if hostname == "" && addr.Is6() {
-				// Clients may still use the longer name that 0.2.0 gave the endpoint.
-				s.add(zonefile.AddressRecord(addressLabel(addr.StringExpanded())+"."+service, addr))
-			}
 		}
 	}
 }

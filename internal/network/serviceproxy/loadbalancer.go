@@ -25,14 +25,10 @@ type pin struct {
 	unusable []string
 }
 
-func (c Config) pin(service *v1.Service) pin {
-	if loadbalancer.RequestedAddresses(service) == "" || c.isUnpinned(service) {
+func (n Network) pin(service *v1.Service) pin {
+	if loadbalancer.RequestedAddresses(service) == "" {
 		return pin{}
 	}
-	return c.Network.parsePin(service)
-}
-
-func (n Network) parsePin(service *v1.Service) pin {
 	p := pin{set: true}
 	for text := range strings.SplitSeq(loadbalancer.RequestedAddresses(service), ",") {
 		text = strings.TrimSpace(text)

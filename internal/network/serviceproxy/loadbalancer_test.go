@@ -81,8 +81,6 @@ func TestServicesOnOnePort(t *testing.T) {
 		},
 		{"a missing address", []string{pinned("192.0.2.9")}, Config{}, []string{"svc0: the requested address 192.0.2.9 is not an address of the host", "map[ns/svc0:[]]"}},
 		{"not an address", []string{pinned("nas")}, Config{}, []string{"map[ns/svc0:[]]"}},
-		{"upgraded", []string{pinned("192.0.2.3")}, Config{Unpinned: func() Pins { return Pins{"svc0": "192.0.2.3"} }}, []string{"svc0 on all but []", "map[ns/svc0:[192.0.2.2 192.0.2.3]]"}},
-		{"changed since the upgrade", []string{pinned("192.0.2.2")}, Config{Unpinned: func() Pins { return Pins{"svc0": "192.0.2.3"} }}, []string{"svc0 on 192.0.2.2 but []", "map[ns/svc0:[192.0.2.2]]"}},
 		{"another controller", []string{"", "status: {loadBalancer: {ingress: [{ip: 192.0.2.240}]}}"}, Config{NoLoadBalancer: true}, []string{"svc1 on 192.0.2.240 but []", "map[]"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

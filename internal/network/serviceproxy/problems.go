@@ -60,7 +60,7 @@ func (s *syncer) problems(errSync error) []health.Problem {
 		// The problems of a dual-stack Service are reported only by the proxy of its first family.
 		families := service.Spec.IPFamilies
 		if len(families) == 0 || families[0] == s.cfg.Network.ipFamily() {
-			problems = append(problems, s.cfg.loadBalancerProblems(service, &s.host)...)
+			problems = append(problems, s.cfg.loadBalancerProblems(service)...)
 		}
 	}
 	return problems
@@ -79,10 +79,10 @@ func (c conflict) problem() health.Problem {
 }
 
 // loadBalancerProblems returns the settings of a LoadBalancer that do not have their full effect.
-func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []health.Problem {
+func (c Config) loadBalancerProblems(service *v1.Service) []health.Problem {
 	var problems []health.Problem
 	object := health.Object{Kind: "Service", Namespace: service.Namespace, Name: service.Name}
-	for _, text := range c.pin(service).unusable {
+	for _, text := range c.Network.pin(service).unusable {
 		p := health.Problem{
 			Code: health.LoadBalancerIPUnavailable, Severity: health.Error, Object: object,
 			Message: fmt.Sprintf("the requested address %q is not a unicast address of one of the Service's IP families", text),
@@ -94,10 +94,6 @@ func (c Config) loadBalancerProblems(service *v1.Service, host *hostState) []hea
 			p.Hint = "change the type to ClusterIP, and give the container's port a hostPort and the hostIP 127.0.0.1"
 		}
 		problems = append(problems, p)
-	}
-
-	if c.isUnpinned(service) {
-		problems = append(problems, c.unpinnedProblem(service, object, host))
 	}
 	return problems
 }

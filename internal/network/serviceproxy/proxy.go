@@ -51,9 +51,6 @@ type Config struct {
 	// NoLoadBalancer leaves LoadBalancer Services to another controller. Default: the host serves
 	// those without a class.
 	NoLoadBalancer bool
-	// Unpinned returns the Services that are served on all addresses although they request one.
-	// Its result must not change once the informers have started. Default: none.
-	Unpinned func() Pins
 	// Report receives the current problems each time they change.
 	Report func([]health.Problem)
 	// ReportStatus is like Report, for the problems that arise in writing the status of Services.

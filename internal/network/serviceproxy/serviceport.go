@@ -35,7 +35,7 @@ func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *pro
 		created:             service.CreationTimestamp.Time,
 		selector:            service.Spec.Selector,
 		hostBalanced:        c.isHostBalanced(service),
-		pin:                 c.pin(service),
+		pin:                 c.Network.pin(service),
 		clients:             c.Network.clients(service),
 		unchecked:           portlist.UncheckedIn(service, port),
 	}

@@ -11,19 +11,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // Network contains the settings of the pod network's firewall and of load balancers. None can be set
 // with an external runtime.
 type Network struct {
-	// EnforcePolicies turns the enforcement of NetworkPolicies on or off. Default: on, except on a
-	// node that had policies when it was upgraded to 0.3.0.
+	// EnforcePolicies is whether NetworkPolicies have an effect. Default true.
 	EnforcePolicies *bool `json:"enforcePolicies,omitempty"`
 
 	// AllowedNetworks are the CIDRs from which other hosts with a route may connect to pods, cluster
-	// IPs and the bridge's address. Default: none. A node created before 0.3.0 lets all hosts
-	// connect to its pods until this is set, even to an empty list.
+	// IPs and the bridge's address. Default: none.
 	AllowedNetworks []string `json:"allowedNetworks,omitzero"`
 
 	// LoadBalancer, if false, leaves LoadBalancer Services to another controller. Default true.
@@ -33,9 +30,12 @@ type Network struct {
 // ServesLoadBalancers returns LoadBalancer or its default.
 func (n Network) ServesLoadBalancers() bool { return n.LoadBalancer == nil || *n.LoadBalancer }
 
-// Access returns AllowedNetworks, or its default for an instance.
-func (n Network) Access(in *instance.Instance) podnet.Access {
-	access := podnet.Access{Restricted: n.AllowedNetworks != nil || in.Defaults >= instance.DefaultsOf030}
+// EnforcesPolicies returns EnforcePolicies or its default.
+func (n Network) EnforcesPolicies() bool { return n.EnforcePolicies == nil || *n.EnforcePolicies }
+
+// Access returns the parsed AllowedNetworks.
+func (n Network) Access() podnet.Access {
+	var access podnet.Access
 	for _, text := range n.AllowedNetworks {
 		if p, err := netip.ParsePrefix(text); err == nil { // validateNetwork reports an error
 			access.Allowed = append(access.Allowed, p)

@@ -1,7 +1,6 @@
 package nodeconfig
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -10,29 +9,15 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 func TestNetworkAccess(t *testing.T) {
-	for _, tc := range []struct {
-		allowed  []string
-		defaults int
-		want     string
-	}{
-		{nil, instance.DefaultsOf030, "{true []}"},
-		{nil, 0, "{false []}"},
-		{[]string{}, 0, "{true []}"},
-		{[]string{"100.64.0.0/10", "fd7a::/48"}, 0, "{true [100.64.0.0/10 fd7a::/48]}"},
+	for want, allowed := range map[string][]string{
+		"[]":                        nil,
+		"[100.64.0.0/10 fd7a::/48]": {"100.64.0.0/10", "fd7a::/48"},
 	} {
-		// The difference between no list and an empty one must survive the saved configuration.
-		var saved Config
-		data, err := json.Marshal(Config{Network: Network{AllowedNetworks: tc.allowed}})
-		if err := errors.Join(err, json.Unmarshal(data, &saved)); err != nil {
-			t.Fatal(err)
-		}
-		if got := fmt.Sprint(saved.Network.Access(&instance.Instance{Defaults: tc.defaults})); got != tc.want {
-			t.Errorf("%#v with defaults %d: got %s, want %s", tc.allowed, tc.defaults, got, tc.want)
+		if got := fmt.Sprint(Network{AllowedNetworks: allowed}.Access().Allowed); got != want {
+			t.Errorf("%q: got %s, want %s", allowed, got, want)
 		}
 	}
 }

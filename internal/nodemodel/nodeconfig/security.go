@@ -154,12 +154,6 @@ func (c *Config) harden() {
 	}
 	c.Kubelet.SeccompDefault = cmp.Or(c.Kubelet.SeccompDefault, new(true))
 	c.Kubelet.PodPidsLimit = cmp.Or(c.Kubelet.PodPidsLimit, new(int64(hardenedPodPids)))
-	if c.ContainerRuntimeEndpoint == "" { // these are the defaults, except on an upgraded node
-		c.Network.EnforcePolicies = cmp.Or(c.Network.EnforcePolicies, new(true))
-		if c.Network.AllowedNetworks == nil {
-			c.Network.AllowedNetworks = []string{}
-		}
-	}
 }
 
 // checkSecurity returns all errors of the section security, and of serviceAccountIssuer.

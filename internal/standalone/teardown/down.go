@@ -38,7 +38,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	cfg.Handlers = last.RuntimeHandlers
 	cfg.Proxy = last.Images.Proxy
 	cfg.MaxConcurrentDownloads = last.Images.MaxConcurrentDownloads
-	cfg.Access = last.Network.Access(in)
+	cfg.Access = last.Network.Access()
 	runtimeDir, errFind := runtimehost.FindRuntimeDir()
 	cfg.RuntimeDir = runtimeDir
 	host := runtimehost.New(cfg)
