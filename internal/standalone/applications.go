@@ -53,7 +53,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		DryRunPod: api.DryRunPod,
 		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
-	checks.Data.UnmountedDisk = gate.UnmountedDisk
+	checks.Data.UnmountedDisk = gate.Disks.UnmountedDisk
 	return apps.New(apps.Config{
 		Cluster:       cluster,
 		Checks:        checks,

@@ -27,7 +27,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
@@ -79,7 +78,7 @@ func (n *node) storedData(ctx context.Context, in rules.Input) offsite.Data {
 			return path != "" && pv.Spec.ClaimRef != nil && strings.HasPrefix(dir+"/", filepath.Clean(path)+"/")
 		}
 		access := nodeaccess.Access{Node: n.in, Settings: n.cfg, Gate: n.storage.gate}
-		return !access.IsOwnDirectory(dir) && !slices.ContainsFunc(volumes(), isOfClaim) && claimdata.Host{}.HasFiles(dir)
+		return !access.IsOwnDirectory(dir) && !slices.ContainsFunc(volumes(), isOfClaim) && n.storage.gate.Host().HasFiles(dir)
 	}
 
 	// A directory is as old as its oldest user, which may be a stopped application.

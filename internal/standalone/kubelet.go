@@ -87,7 +87,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		StatusStartDelay:   2 * time.Second, // The API server shares the CPU with the pods that start.
 		CheckLocalVolume:   storage.checkMount,
 		DiskRecords:        storage.diskRecords,
-		CheckHostPath:      storage.checkHostPath,
+		CheckHostPath:      storage.gate.CheckHostPath,
 		MissingDevices:     env.devicePolicy(),
 		AdmitPorts:         admitPorts,
 		APIFailed:          api.store.isDamaged,

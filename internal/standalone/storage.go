@@ -107,17 +107,6 @@ func (s *storage) diskRecords(*corev1.PersistentVolume) []localvolume.DiskRecord
 	return s.provisioner.DiskRecords()
 }
 
-// checkHostPath returns an error for a pod's own hostPath volume that the pod may not use now.
-func (s *storage) checkHostPath(ctx context.Context, path string, isData bool) error {
-	if err := s.gate.CheckAutomount(ctx, path); err != nil {
-		return err
-	}
-	if isData {
-		return s.gate.CheckHostData(path)
-	}
-	return s.gate.CheckHostPath(path)
-}
-
 // problems returns the volumes and pools that need an operator's attention. pods are the node's pods.
 func (s *storage) problems(pods []*corev1.Pod) []health.Problem {
 	isUsed := func(name string) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // The versions of the archive format. A backup has the lowest version that can represent it, so that 0.1.0
@@ -76,7 +77,7 @@ type Index struct {
 	// Omitted names what the backup lacks, and why.
 	Omitted []claimdata.Omission `json:"omitted,omitempty"`
 	// Mounts are the node's records of the mounts that its volumes are on.
-	Mounts []claimdata.Mount `json:"mounts,omitempty"`
+	Mounts []presence.Record `json:"mounts,omitempty"`
 	// Parts are set for a backup in a repository, whose archive has no volumes.
 	Parts []Part `json:"parts,omitempty"`
 }

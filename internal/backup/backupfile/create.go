@@ -71,10 +71,10 @@ func Create(ctx context.Context, c Config) (Created, error) {
 		b := &creation{Config: c, Access: a, dir: a.TempDir(), failed: map[string]error{}}
 		if c.File != "" {
 			b.dir = filepath.Dir(c.File)
-			if err := a.Gate.CheckResponds(ctx, b.dir); err != nil {
+			if err := a.Gate.Disks.CheckResponds(ctx, b.dir); err != nil {
 				return fmt.Errorf("write %s: %w", c.File, err)
 			}
-			if err := a.Gate.CheckDestination(b.dir); err != nil {
+			if err := a.Gate.Disks.CheckDestination(b.dir); err != nil {
 				return err
 			}
 		}

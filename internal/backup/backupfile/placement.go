@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // A Placement says what became of a new backup, and of the file that had its name.
@@ -150,11 +151,7 @@ func hasSameData(old, current *claimdata.Volume) bool {
 	if old.Kind == claimdata.Path && old.ClaimUID == "" && coverage.IsClaim(old.Claim) {
 		return false
 	}
-	wasEmptied := old.Bytes > 0 && current.Bytes == 0
-	hasLeftItsDisk := old.Filesystem != "" && old.Filesystem != current.Filesystem
-	// An application fills a new directory at once, so its size does not show that the old directory is lost.
-	hasNewDirectory := !old.Created.Equal(current.Created)
-	return !wasEmptied && !hasLeftItsDisk && !hasNewDirectory
+	return presence.Compare(old.Seen(), current.Seen()) == presence.Present
 }
 
 // hasNewMount reports whether next omits a mount inside a claim's volume that former does not omit.

@@ -111,7 +111,7 @@ func (b *creation) checkSelection(objects claimdata.Objects) error {
 		}
 	}
 	for _, name := range b.Claims.Except {
-		if _, exists := (claimdata.Host{}).FileType(name); objects.Claim(name) == nil && (!filepath.IsAbs(name) || !exists) {
+		if _, exists := b.Gate.Host().FileType(name); objects.Claim(name) == nil && (!filepath.IsAbs(name) || !exists) {
 			b.Progress.Step(fmt.Sprintf("Warning: --exclude-claim %s: the node has no such claim or path", name))
 		}
 	}

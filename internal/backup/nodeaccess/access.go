@@ -103,7 +103,7 @@ func (a Access) WithClaims(ctx context.Context, progress claimdata.Progress, bac
 // CheckManifestDir returns an error if the manifest directory, which every backup contains, is on a file server
 // that does not respond.
 func (a Access) CheckManifestDir(ctx context.Context) error {
-	if err := a.Gate.CheckResponds(ctx, cmp.Or(a.Settings.ManifestDir, a.Node.ManifestDir())); err != nil {
+	if err := a.Gate.Disks.CheckResponds(ctx, cmp.Or(a.Settings.ManifestDir, a.Node.ManifestDir())); err != nil {
 		return fmt.Errorf("read the manifest directory: %w", err)
 	}
 	return nil

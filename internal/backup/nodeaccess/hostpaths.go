@@ -169,7 +169,7 @@ func (a Access) CoverageOf(objects claimdata.Objects, usage coverage.HostUsage, 
 		Usage:     usage,
 		HostPaths: a.Settings.Backups.HostPaths,
 		RootDir:   a.Node.Root,
-		Host:      host{access: a, hasBackup: hasBackup},
+		Host:      host{Host: a.Gate.Host(), access: a, hasBackup: hasBackup},
 	})
 }
 
@@ -192,7 +192,7 @@ func (h host) FileType(path string) (fs.FileMode, bool) {
 	if exists {
 		return mode, true
 	}
-	if volume, _ := h.access.Gate.UnmountedDisk(path); volume != "" {
+	if volume, _ := h.access.Gate.Disks.UnmountedDisk(path); volume != "" {
 		return fs.ModeDir, true
 	}
 	return 0, false

@@ -128,7 +128,7 @@ func (s *Writer) attempt() time.Duration {
 func (s *Writer) sync() (time.Duration, error) {
 	id := s.cfg.Instance.ID
 	period := s.cfg.Settings.Period()
-	if err := s.cfg.Gate.CheckDestination(s.dir); err != nil {
+	if err := s.cfg.Gate.Disks.CheckDestination(s.dir); err != nil {
 		return 0, err
 	}
 	all, err := listSnapshots(s.cfg.Instance, s.dir)

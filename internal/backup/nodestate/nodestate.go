@@ -67,7 +67,7 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 	if err != nil {
 		return nil, err
 	}
-	mounts, err := gate.Mounts()
+	mounts, err := gate.Disks.Volumes()
 	if err != nil {
 		return nil, err
 	}

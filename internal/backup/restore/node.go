@@ -37,6 +37,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // NodeConfig says which backup to restore, and where.
@@ -381,8 +382,8 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 }
 
 // mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
-func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []claimdata.Mount {
-	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m claimdata.Mount) bool {
+func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []presence.Record {
+	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m presence.Record) bool {
 		isHostPath := r.remote != nil && r.backup.Part(m.Path) != nil && !slices.Contains(r.Exclude, m.Path)
 		isPlanned := slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
 		return isHostPath || isPlanned

@@ -91,7 +91,7 @@ func (u *job) findRepository(ctx context.Context) error {
 	if dir := settings.Dir(); dir != "" {
 		// The check records the repository's disk, so that nothing is written below the mount point while the disk
 		// is absent.
-		if err := u.Gate.CheckDestination(dir); err != nil {
+		if err := u.Gate.Disks.CheckDestination(dir); err != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func (u *job) createRepository(ctx context.Context) error {
 		if _, err := os.Stat(parent); err != nil {
 			return fmt.Errorf("create the repository: %w: mount its disk, or create that directory", err)
 		}
-		if err := u.Gate.CheckDestination(dir); err != nil {
+		if err := u.Gate.Disks.CheckDestination(dir); err != nil {
 			return err
 		}
 		if _, err := os.Stat(dir); err == nil {

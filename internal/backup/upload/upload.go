@@ -187,7 +187,7 @@ func (u *job) backUp(ctx context.Context) error {
 		return err
 	}
 	if dir := u.Settings.Backups.Dir(); dir != "" {
-		if err := u.Gate.CheckResponds(ctx, dir); err != nil {
+		if err := u.Gate.Disks.CheckResponds(ctx, dir); err != nil {
 			return fmt.Errorf("open the repository: %w", err)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // standardStream is the name of a backup that is written to standard output or read from standard input.
@@ -210,7 +210,7 @@ func checkDestination(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := claimdata.NewProber(destinationTimeout).CheckResponds(ctx, path); err != nil {
+	if err := presence.NewProber(destinationTimeout).CheckResponds(ctx, path); err != nil {
 		return fmt.Errorf("write to %s: %w", path, err)
 	}
 	return nil

@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)
@@ -199,7 +200,7 @@ func (h *host) identify(ctx context.Context, pvs []corev1.PersistentVolume, entr
 	for _, pv := range manualVolumes(pvs, entries) {
 		paths = append(paths, pathOf(&pv))
 	}
-	hung := claimdata.NewProber(pathTimeout).CheckAll(ctx, paths)
+	hung := presence.NewProber(pathTimeout).CheckAll(ctx, paths)
 	paths = slices.DeleteFunc(paths, func(path string) bool { return hung[path] != nil })
 
 	found := map[string]diskprobe.Entry{}

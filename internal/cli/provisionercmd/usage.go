@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 const (
@@ -33,7 +33,7 @@ func measureUsage(ctx context.Context, rows []DiskRow) (unresponsive []string) {
 			paths = append(paths, row.Path)
 		}
 	}
-	hung := claimdata.NewProber(pathTimeout).CheckAll(ctx, paths)
+	hung := presence.NewProber(pathTimeout).CheckAll(ctx, paths)
 	unresponsive = slices.Collect(maps.Keys(hung))
 
 	counting, cancel := context.WithTimeout(ctx, measureTimeout)

@@ -38,6 +38,17 @@ type mountTable struct {
 	byID         map[uint64]*mount
 	byPoint      map[string]*mount // the last one mounted there
 	bySuperblock map[uint64][]*mount
+	// public returns the same mounts for other packages.
+	public func() mounttable.Table
+}
+
+// Mounts returns the mounts of this process's namespace. It reads them only if they may have changed since its last call.
+func (inv *Inventory) Mounts() (mounttable.Table, error) {
+	table, err := inv.mounts.get()
+	if err != nil {
+		return mounttable.Table{}, err
+	}
+	return table.public(), nil
 }
 
 // A mountCache has this process's mount table, and reads it again when the kernel says
@@ -107,6 +118,7 @@ func newMountTable(infos []*mountinfo.Info) *mountTable {
 		byID:         make(map[uint64]*mount, n),
 		byPoint:      make(map[string]*mount, n),
 		bySuperblock: make(map[uint64][]*mount, n),
+		public:       sync.OnceValue(func() mounttable.Table { return mounttable.NewTable(infos) }),
 	}
 	for _, info := range infos {
 		m := &mount{

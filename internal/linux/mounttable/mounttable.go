@@ -7,7 +7,7 @@
 // that splits at other white space accepts forged fields. This package clips long fields while it
 // reads, and splits only at spaces.
 //
-// The package has no state and is safe for concurrent use.
+// A [Table] finds the mount of a path. The package has no state and is safe for concurrent use.
 package mounttable
 
 import (

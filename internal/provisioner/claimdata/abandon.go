@@ -8,16 +8,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
-
-// probesPerTimeout is how often a server is probed within serverTimeout while its volume is read.
-const probesPerTimeout = 12
 
 // errAbandoned is matched by the error for a read whose file server has stopped responding.
 var errAbandoned = errors.New("the read was abandoned")
@@ -30,7 +25,7 @@ var errAbandoned = errors.New("the read was abandoned")
 func whileResponding[T any](ctx context.Context, s *Session, volumes []*Volume, read func(context.Context, *Session, []*Volume) (T, error)) (T, error) {
 	var shares []*mountinfo.Info
 	for _, v := range volumes {
-		shares = append(shares, s.sharesOf(v)...)
+		shares = append(shares, s.Disks.Shares(s.confine(v.Path))...)
 	}
 	if len(shares) == 0 {
 		return read(ctx, s, volumes)
@@ -38,7 +33,7 @@ func whileResponding[T any](ctx context.Context, s *Session, volumes []*Volume, 
 
 	responding, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abandon(nil)
-	go func() { abandon(s.awaitHang(responding, shares)) }()
+	go func() { abandon(s.Disks.AwaitHang(responding, shares, s.activity.Load)) }()
 
 	progress := &fencedProgress{to: s.progress}
 	defer progress.close()
@@ -67,23 +62,6 @@ func whileResponding[T any](ctx context.Context, s *Session, volumes []*Volume, 
 		*v = *copies[i]
 	}
 	return result, err
-}
-
-// awaitHang returns the error of a probe once the session has also made no progress for serverTimeout, or else
-// the cause of ctx.
-func (s *Session) awaitHang(ctx context.Context, shares []*mountinfo.Info) error {
-	activity, idleSince := s.activity.Load(), time.Now()
-	for retry.Sleep(ctx, s.serverTimeout/probesPerTimeout) {
-		if now := s.activity.Load(); now != activity {
-			activity, idleSince = now, time.Now()
-		}
-		err := s.probeAll(ctx, shares)
-		isStalled := s.activity.Load() == activity && time.Since(idleSince) >= s.serverTimeout
-		if err != nil && isStalled {
-			return err
-		}
-	}
-	return context.Cause(ctx)
 }
 
 func cloneVolumes(volumes []*Volume) (clones []*Volume) {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // This file predicts the checks of mountcheck.go for a container that does not exist yet. Unlike those, it records nothing.
@@ -29,12 +30,12 @@ func (g *Gate) AwaitedClaimDisk(ctx context.Context, pv *corev1.PersistentVolume
 }
 
 func (g *Gate) awaitedDisk(ctx context.Context, v *Volume, subPath string) *health.Problem {
-	err := g.CheckResponds(ctx, g.confine(v.Path))
+	err := g.Disks.CheckResponds(ctx, g.confine(v.Path))
 	if err == nil {
 		err = g.checkPresent(ctx, v, subPath)
 	}
-	if missing, ok := errors.AsType[*MissingDiskError](err); ok {
-		return &health.Problem{Message: missing.cause(), Hint: missing.remedy()}
+	if missing, ok := errors.AsType[*presence.MissingDiskError](err); ok {
+		return &health.Problem{Message: missing.Cause(), Hint: missing.Remedy()}
 	}
 	if err != nil {
 		return &health.Problem{Message: err.Error(), Hint: "attach or mount the disk"}
@@ -47,8 +48,8 @@ func (g *Gate) checkPresent(ctx context.Context, v *Volume, subPath string) erro
 	path := g.pathOf(v)
 	switch v.Kind {
 	case Path:
-		missing := g.findMissingDisk(v)
-		if missing == nil || !g.cfg.WaitForDisks || (subPath != "" && missing.Spares(filepath.Join(path, subPath))) {
+		missing := g.Disks.Missing(path, v.showsSubmounts())
+		if missing == nil || !missing.Waits || (subPath != "" && missing.Spares(filepath.Join(path, subPath))) {
 			return nil
 		}
 		return missing
@@ -63,15 +64,6 @@ func (g *Gate) checkPresent(ctx context.Context, v *Volume, subPath string) erro
 		}
 		return checkIdentity(ctx, v)
 	}
-}
-
-// findMissingDisk returns the missing disk of a Path, or nil.
-func (g *Gate) findMissingDisk(v *Volume) *MissingDiskError {
-	path := g.confine(v.Path)
-	if missing, ok := errors.AsType[*MissingDiskError](g.checkDisk(path)); ok || !v.showsSubmounts() {
-		return missing
-	}
-	return g.checkSubmounts(path)
 }
 
 // showsSubmounts is false for a local PersistentVolume, which is mounted without its submounts.

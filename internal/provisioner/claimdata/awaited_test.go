@@ -27,10 +27,10 @@ func TestAwaitedHostDisk(t *testing.T) {
 	testkit.Must(t, os.Mkdir(dir+"/usb", 0o755))
 	disktest.Mount(t, device, dir+"/usb", "ext4")
 	want(dir, "", "")
-	if records, _ := gate.readMounts(); len(records) > 0 {
+	if records := gate.Disks.RecordsOf(dir); len(records) > 0 {
 		t.Errorf("the prediction has recorded %v", records)
 	}
-	testkit.Must(t, gate.CheckHostData(dir))
+	testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 
 	disktest.Unmount(t, dir+"/usb")
 	want(dir, "", "a part of")

@@ -131,7 +131,7 @@ func (p *Plan) swapContent(c *Change) error {
 	case isOnDevice:
 		return s.forgetDeviceSwap(v)
 	case v.Kind == Path:
-		return s.acceptDisk(s.confine(v.Path))
+		return s.Disks.Accept(s.confine(v.Path))
 	case c.successor != nil:
 		return s.rename(v, c.successor)
 	case v.Kind == Directory:

@@ -8,12 +8,14 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/brief"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // A binding is the directory of a volume that a pod has been given. A running container keeps that directory,
@@ -25,43 +27,19 @@ type binding struct {
 	checked string
 }
 
-// noteBinding records that a pod uses the claim or host directory with that name. After a restart of the agent,
-// the pod may already be running.
-func (g *Gate) noteBinding(name, path string) {
-	b := binding{path: path, resolved: realPath(path)}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.bindings[name] = b
-}
-
-// noteChecked records that all containers use the present directory of b in that state, unless b has been replaced.
-func (g *Gate) noteChecked(name string, b binding, state string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.bindings[name] == b {
-		b.checked = state
-		g.bindings[name] = b
-	}
-}
-
 // OutdatedMounts reports the volumes whose containers use another directory than the host has at the volume's path.
 // It touches a share only while a disk of the volume is unmounted. It reads the containers' mounts only after a start
 // of a container or a change of the directory, and while the problem lasts.
 func (g *Gate) OutdatedMounts(mounts PodMounts) []health.Problem {
-	g.mu.Lock()
-	bindings := maps.Clone(g.bindings)
-	g.mu.Unlock()
-
 	containers := sync.OnceValue(diskprobe.Containers)
-	table := sync.OnceValues(diskprobe.Mounts)
 	var problems []health.Problem
-	for _, name := range slices.Sorted(maps.Keys(bindings)) {
-		b, given := bindings[name], mounts[name]
-		if len(given) == 0 {
+	found := g.allFindings()
+	for _, name := range slices.Sorted(maps.Keys(found)) {
+		b, given := found[name].binding, mounts[name]
+		if b.path == "" || len(given) == 0 {
 			continue
 		}
-		hostMounts, _ := table() // BackingOf reports the error.
-		dir, inode, isDir := b.present(hostMounts)
+		dir, inode, isDir := b.present(g.mounts())
 		backing, err := diskprobe.BackingOf(dir)
 		state := fmt.Sprint(dir, inode, backing, given)
 		if err != nil || !isDir || state == b.checked {
@@ -73,17 +51,21 @@ func (g *Gate) OutdatedMounts(mounts PodMounts) []health.Problem {
 			problem := health.Problem{Code: health.VolumeDiskMissing, Severity: health.Error, Message: otherDirectory(b.path, pods), Hint: otherDirectoryHint}
 			problems = append(problems, about(name, problem))
 		case len(present) == len(given): // A takeover makes a disk present without a change of the state.
-			g.noteChecked(name, b, state)
+			g.note(name, func(f *findings) {
+				if f.binding == b { // Otherwise a pod has started meanwhile.
+					f.binding.checked = state
+				}
+			})
 		}
 	}
 	return problems
 }
 
 // present returns the directory that the path of b leads to now, and its inode number unless it is missing or on a share.
-func (b binding) present(mounts []*mountinfo.Info) (dir string, inode uint64, isDir bool) {
-	dir = resolveAmong(mounts, b.path)
-	if mayHang(topMount(mounts, dir)) {
-		if mayHang(topMount(mounts, b.resolved)) {
+func (b binding) present(mounts mounttable.Table) (dir string, inode uint64, isDir bool) {
+	dir = mounts.Resolve(b.path)
+	if mounts.RemotePointOf(dir) != "" {
+		if mounts.RemotePointOf(b.resolved) != "" {
 			dir = b.resolved // The share may have further symlinks.
 		}
 		return dir, 0, true
@@ -113,23 +95,23 @@ func usersOf(containers []diskprobe.Container, given []diskprobe.VolumeMount,
 // withPresentDisk omits the mounts whose recorded disk the host has unmounted. While no disk has taken the old one's
 // place, a restart would only take the data away from the pod.
 func (g *Gate) withPresentDisk(b binding, backing diskprobe.Backing, given []diskprobe.VolumeMount) []diskprobe.VolumeMount {
-	records := g.submountRecords(b.path)
-	if own, err := g.readMount(b.path); err == nil {
-		records = append(records, own)
+	records := g.Disks.RecordsOf(b.path)
+	isBare := func(m presence.Record, dir string) bool {
+		return presence.IsBare(m.Point, presence.Seen{Path: dir, Point: backing.MountPointOf(dir)})
 	}
 	return slices.DeleteFunc(slices.Clone(given), func(v diskprobe.VolumeMount) bool {
-		return slices.ContainsFunc(records, func(m Mount) bool {
-			if !m.isBare(m.Point, backing.MountPointOf(m.Point)) {
+		return slices.ContainsFunc(records, func(m presence.Record) bool {
+			if !isBare(m, m.Point) {
 				return false
 			}
 			dir := filepath.Join(b.resolved, v.SubPath)
 			if v.SubPath != "" && backing.MountPointOf(dir) == backing.MountPointOf(b.resolved) {
-				dir = destination(dir) // A symlink may lead to the disk. Other mounts, which may hang, are not touched.
+				dir = presence.Target(dir) // A symlink may lead to the disk. Other mounts, which may hang, are not touched.
 			}
-			if v.IsPrefix && within(m.Point, dir) {
+			if v.IsPrefix && fspath.Within(m.Point, dir) {
 				dir = m.Point // The container may be on any disk below.
 			}
-			return m.isBare(dir, backing.MountPointOf(dir))
+			return isBare(m, dir)
 		})
 	})
 }
@@ -144,15 +126,4 @@ func (g *Gate) ownPods(containers []diskprobe.Container) string {
 	}
 	slices.Sort(names)
 	return brief.List(slices.Compact(names), ", ")
-}
-
-// about makes p a problem of a claim or a host directory.
-func about(name string, p health.Problem) health.Problem {
-	if filepath.IsAbs(name) {
-		p.Object = health.Object{Kind: "Host"}
-		p.Field = name
-	} else {
-		p.Object = claimObject(name)
-	}
-	return p
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -71,7 +72,7 @@ func (f filesystem) hostDirs() ([]string, error) {
 	if f.mount == nil {
 		return []string{f.dir}, nil
 	}
-	return mountPointsOf(realPath(f.mount.Name()))
+	return mountPointsOf(fspath.Real(f.mount.Name()))
 }
 
 // mountPointsOf returns the mount points of a device, whose path has no symlinks.
@@ -81,7 +82,7 @@ func mountPointsOf(device string) (dirs []string, _ error) {
 		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
 	for _, m := range mounts {
-		if strings.HasPrefix(m.Source, "/dev/") && realPath(m.Source) == device {
+		if strings.HasPrefix(m.Source, "/dev/") && fspath.Real(m.Source) == device {
 			dirs = append(dirs, m.Mountpoint)
 		}
 	}

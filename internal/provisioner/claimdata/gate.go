@@ -11,13 +11,10 @@
 //
 // Every operation passes the same checks:
 //
-//	responds.go   the file server, if there is one, responds
-//	automount.go  the automount above it, if there is one, succeeds
-//	locate.go     the record names the claim as its owner
+//	locate.go     the file server responds, the disk is mounted (see package presence), and the record names the claim
 //	links.go      the path has no symlink that a container may have created
 //	recover.go    no swap is unfinished
 //	rawwrite.go   no raw device is partly written
-//	mounts.go     the data is really there: its disk is mounted
 //	podmounts.go  for a read, its containers write to that directory, and not to a former one
 //	neighbors.go  what else is inside the volume, and who else uses its directory
 //	exported.go   whether a cluster may be using it
@@ -25,7 +22,7 @@
 // The operations are:
 //
 //	mountcheck.go  the kubelet mounts a volume
-//	submounts.go   a pod waits for the disks below its hostPath
+//	findings.go    the node's status reports what those checks have found
 //	instant.go     volumes are read as of one instant: into a tar stream (read.go) or a repository (store.go)
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, and commit.go swaps them
@@ -49,13 +46,14 @@ import (
 	"sync"
 	"time"
 
-	securejoin "github.com/cyphar/filepath-securejoin"
-
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // Config describes a node's storage. All paths are absolute.
@@ -95,27 +93,45 @@ type Config struct {
 
 // A Gate guards the data of one node's claims.
 type Gate struct {
-	*Prober
+	// Disks has the records of where the node's directories were last seen. The paths that it takes are confined.
+	Disks *presence.Checker
+
 	cfg          Config
 	trashChanged notify.Signal
 
-	// mu guards the fields below, which store the last findings of CheckMount, by claim.
-	mu         sync.Mutex
-	missing    map[string]missingDisk
-	bindings   map[string]binding
-	lookalikes map[string]lookalike
+	mu       sync.Mutex          // guards the field below
+	findings map[string]findings // by claim or host directory
 }
 
-// New returns a Gate. It does no I/O.
+// serverTimeout is how long a file server may take to respond. Its disks may have to spin up first.
+const serverTimeout = time.Minute
+
+// New returns a Gate. It touches no volume.
 func New(cfg Config) *Gate {
-	return &Gate{
-		cfg:          cfg,
-		trashChanged: notify.NewSignal(),
-		Prober:       NewProber(serverTimeout),
-		missing:      map[string]missingDisk{},
-		bindings:     map[string]binding{},
-		lookalikes:   map[string]lookalike{},
+	g := &Gate{cfg: cfg, trashChanged: notify.NewSignal(), findings: map[string]findings{}}
+	g.Disks = presence.New(presence.Config{
+		Dir:     filepath.Join(cfg.Owner.StateDir, "mounts"),
+		RootDir: cfg.Owner.Root,
+		Managed: append(g.managedDirs(), cfg.Owner.Root),
+		Wait:    cfg.WaitForDisks,
+		HasData: g.hasData,
+	}, presence.NewProber(serverTimeout))
+	return g
+}
+
+// mounts returns the mount table, for a caller to which every path may count as local if that cannot be read.
+func (g *Gate) mounts() mounttable.Table {
+	mounts, _ := g.Disks.Mounts()
+	return mounts
+}
+
+// managedDirs returns the pools, and the root directories of the other nodes.
+func (g *Gate) managedDirs() []string {
+	dirs := slices.Collect(maps.Values(g.cfg.OtherNodes))
+	for _, pool := range g.pools() {
+		dirs = append(dirs, string(pool))
 	}
+	return dirs
 }
 
 // pools returns every directory that may contain directory volumes, sorted.
@@ -163,11 +179,11 @@ func (g *Gate) tenancy() lifecycle.Node {
 
 // confine returns the path that the node uses in place of a path of the host.
 func (g *Gate) confine(path string) string {
-	if g.cfg.ConfineDir == "" || within(path, g.cfg.Owner.Root) {
+	if g.cfg.ConfineDir == "" || fspath.Within(path, g.cfg.Owner.Root) {
 		return path
 	}
 	for _, pool := range g.pools() {
-		if within(path, string(pool)) {
+		if fspath.Within(path, string(pool)) {
 			return path
 		}
 	}
@@ -189,33 +205,15 @@ func (g *Gate) ConfinePod(path string, ownData bool) (_ string, readOnly bool) {
 	return confined, false
 }
 
-// within reports whether path is dir or is below it. It compares the text, and follows no symlinks.
-func within(path, dir string) bool {
-	_, ok := below(path, dir)
-	return ok
-}
-
-// below returns path relative to dir, if it is within dir.
-func below(path, dir string) (relative string, ok bool) {
-	relative, err := filepath.Rel(dir, path)
-	return relative, err == nil && filepath.IsLocal(relative)
-}
-
-// realPath resolves the symlinks in the part of an absolute path that exists.
-func realPath(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
+// AddMounts adds the records of a backup, so that a volume which is not restored waits for its disk.
+func (g *Gate) AddMounts(records []presence.Record) error {
+	for _, r := range records {
+		if g.confine(r.Path) != r.Path {
+			continue
+		}
+		if err := g.Disks.Restore(r); err != nil {
+			return err
+		}
 	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(realPath(parent), filepath.Base(path))
-	}
-	return path
-}
-
-// destination is like realPath, and also follows a symlink whose target is missing, as on a disk that is not mounted.
-func destination(path string) string {
-	if resolved, err := securejoin.SecureJoin("/", path); err == nil {
-		return resolved
-	}
-	return path
+	return nil
 }

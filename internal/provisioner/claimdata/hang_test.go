@@ -39,7 +39,7 @@ func TestStartTouchesOnlyOwnVolumes(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		gate.TrashesIn(own.Path)
-		done <- errors.Join(gate.CheckHostData(own.Path), gate.CheckHostPath(own.Path), n.checkMount(gate, own))
+		done <- errors.Join(gate.CheckHostPath(t.Context(), own.Path, true), gate.CheckHostPath(t.Context(), own.Path, false), n.checkMount(gate, own))
 	}()
 	testkit.Eventually(t, "the checks return", func() error {
 		select {
@@ -60,11 +60,11 @@ func TestSurveyRejectsOnlyVolumesOfHungShare(t *testing.T) {
 	testkit.Must(t, os.MkdirAll(share, 0o755))
 	fs := hangingfs.Mount(t, share)
 	session := New(n.cfg).Open(SessionConfig{})
-	testkit.Must(t, session.CheckResponds(t.Context(), share))
+	testkit.Must(t, session.Disks.CheckResponds(t.Context(), share))
 
 	fs.Hang()
 	defer fs.Answer()
-	session.serverTimeout = time.Millisecond
+	session.Disks.Timeout = time.Millisecond
 	for _, dir := range []string{share + "/files", share, n.path("mnt")} {
 		if _, err := session.Survey(t.Context(), HostDirectory(dir)); err == nil || !strings.Contains(err.Error(), share+" has not responded") {
 			t.Errorf("%s: got %v", dir, err)
@@ -87,7 +87,7 @@ func TestBackupBesideHungPool(t *testing.T) {
 	testkit.Must(t, os.Symlink("share/pool", link))
 	n.cfg.Classes["remote"] = dirpool.Class{HostDir: link}
 	gate := New(n.cfg)
-	gate.serverTimeout = time.Millisecond
+	gate.Disks.Timeout = time.Millisecond
 	fs.Hang()
 	defer fs.Answer()
 
@@ -100,27 +100,14 @@ func TestBackupBesideHungPool(t *testing.T) {
 		t.Error("a volume that no readable pool has counts as intact")
 	}
 	wantError(t, gate.Open(SessionConfig{}).Check(t.Context(), moved), share+" has not responded")
-	wantError(t, gate.CheckResponds(t.Context(), link+"/backups"), share+" has not responded")
-	if errs := gate.CheckAll(t.Context(), []string{n.host, link, share + "/a"}); len(errs) != 2 || errs[n.host] != nil {
+	wantError(t, gate.Disks.CheckResponds(t.Context(), link+"/backups"), share+" has not responded")
+	if errs := gate.Disks.CheckAll(t.Context(), []string{n.host, link, share + "/a"}); len(errs) != 2 || errs[n.host] != nil {
 		t.Errorf("got %v, want errors for the two paths on the share", errs)
 	}
 	if _, err := gate.SpareSpace(n.cfg.Owner.Root); err != nil {
 		t.Error(err)
 	}
-	if _, exists := (Host{}).FileType(link); !exists {
+	if _, exists := gate.Host().FileType(link); !exists {
 		t.Error("a link to the share counts as missing")
-	}
-}
-
-func TestResolveIfLocal(t *testing.T) {
-	dir := realPath(t.TempDir())
-	testkit.Must(t, os.MkdirAll(dir+"/a/b", 0o755))
-	for link, target := range map[string]string{"relative": "a/b", "absolute": dir + "/relative", "a/b/up": "../..", "loop": "loop"} {
-		testkit.Must(t, os.Symlink(target, dir+"/"+link))
-	}
-	for _, path := range []string{"", "/a/b", "/relative/new/file", "/absolute/up/a", "/loop/x"} {
-		if got, want := resolveIfLocal(dir+path), realPath(dir+path); got != want {
-			t.Errorf("%s: got %s, want %s", path, got, want)
-		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -20,11 +21,11 @@ func (g *Gate) TrashesIn(dir string) (found []string) {
 	if len(entries) == 0 {
 		return nil
 	}
-	dir = resolveIfLocal(filepath.Clean(dir))
+	dir = g.mounts().Resolve(filepath.Clean(dir))
 
-	isShown := func(trash string) bool { return trash != dir && within(trash, dir) && shows(dir, trash) }
+	isShown := func(trash string) bool { return trash != dir && fspath.Within(trash, dir) && shows(dir, trash) }
 	add := func(trash string) {
-		relative, _ := below(trash, dir)
+		relative, _ := fspath.Rel(trash, dir)
 		if info, err := os.Lstat(trash); err == nil && info.IsDir() && !slices.Contains(found, relative) {
 			found = append(found, relative)
 		}
@@ -32,7 +33,7 @@ func (g *Gate) TrashesIn(dir string) (found []string) {
 
 	for _, e := range entries {
 		trashes := trashesOf(e, e.Path)
-		if within(e.Path, "/dev") {
+		if fspath.Within(e.Path, "/dev") {
 			trashes = mountedTrashes(e) // It inspects e.Path.
 		}
 		// The directory of a claim is a bind mount, whose path is in no entry.
@@ -45,7 +46,7 @@ func (g *Gate) TrashesIn(dir string) (found []string) {
 		if e.Pool == "" {
 			continue
 		}
-		if trash := resolveIfLocal(dirpool.Pool(e.Pool).TrashDir()); isShown(trash) {
+		if trash := g.mounts().Resolve(dirpool.Pool(e.Pool).TrashDir()); isShown(trash) {
 			add(trash)
 		}
 	}

@@ -3,20 +3,20 @@ package claimdata
 import (
 	"io/fs"
 	"os"
-	"slices"
 
-	"github.com/moby/sys/mountinfo"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
 // Host describes the paths of this host. It touches no path on a file server, which might not respond.
-type Host struct{}
+type Host struct{ gate *Gate }
+
+// Host returns the host of the node.
+func (g *Gate) Host() Host { return Host{g} }
 
 // FileType returns the type bits of a file, and whether it exists. A path on a file server counts as a directory.
-func (Host) FileType(path string) (fs.FileMode, bool) {
-	if remoteMountOf(resolveIfLocal(path)) != "" {
+func (h Host) FileType(path string) (fs.FileMode, bool) {
+	if h.isRemote(path) {
 		return fs.ModeDir, true
 	}
 	info, err := os.Stat(path)
@@ -27,26 +27,25 @@ func (Host) FileType(path string) (fs.FileMode, bool) {
 }
 
 // MountPoint returns the mount point above a path, and whether that filesystem stores data across a reboot.
-func (Host) MountPoint(path string) (point string, isDisk bool) {
-	mounts, _ := diskprobe.Mounts() // Without a mount table, the backup itself fails.
-	m := topMount(mounts, resolveAmong(mounts, path))
+func (h Host) MountPoint(path string) (point string, isDisk bool) {
+	mounts := h.gate.mounts()
+	m := mounts.At(mounts.Resolve(path))
 	if m == nil {
 		return "/", true
 	}
-	return m.Mountpoint, storesData(m)
-}
-
-// storesData reports whether a filesystem stores data across a reboot.
-func storesData(m *mountinfo.Info) bool {
-	virtual := []string{"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "nsfs", "overlay", "squashfs", "cgroup", "cgroup2"}
-	return !slices.Contains(virtual, m.FSType)
+	return m.Mountpoint, mounttable.StoresData(m)
 }
 
 // HasFiles reports whether a path is a directory that is not empty. A path on a file server counts as one.
-func (Host) HasFiles(path string) bool {
-	if remoteMountOf(resolveIfLocal(path)) != "" {
+func (h Host) HasFiles(path string) bool {
+	if h.isRemote(path) {
 		return true
 	}
 	empty, err := treetar.IsEmpty(treetar.Tree{Dir: path})
 	return err == nil && !empty
+}
+
+func (h Host) isRemote(path string) bool {
+	mounts := h.gate.mounts()
+	return mounts.RemotePointOf(mounts.Resolve(path)) != ""
 }

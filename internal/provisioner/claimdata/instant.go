@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
@@ -219,8 +220,8 @@ func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	r := FreezeRequest{Claims: []string{v.Claim}}
 	for _, n := range s.neighbors(v, at.path) {
 		// The pods of a claim that is omitted from this volume write nothing that is read.
-		relative, inside := below(n.dir, at.path)
-		isOmitted := inside && slices.ContainsFunc(v.omittedPaths, func(omitted string) bool { return within(relative, omitted) })
+		relative, inside := fspath.Rel(n.dir, at.path)
+		isOmitted := inside && slices.ContainsFunc(v.omittedPaths, func(omitted string) bool { return fspath.Within(relative, omitted) })
 		if !isOmitted {
 			r.Claims = append(r.Claims, n.claim)
 		}

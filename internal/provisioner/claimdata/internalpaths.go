@@ -1,9 +1,12 @@
 package claimdata
 
 import (
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
@@ -27,9 +30,10 @@ func (g *Gate) internalPaths(dir string) (paths []string) {
 	}
 	slices.Sort(tops)
 
+	mounts := g.mounts()
 	for _, top := range slices.Compact(tops) {
-		relative, inside := below(top, dir)
-		if !inside || (top != dir && remoteMountOf(top) != remoteMountOf(dir)) {
+		relative, inside := fspath.Rel(top, dir)
+		if !inside || (top != dir && mounts.RemotePointOf(top) != mounts.RemotePointOf(dir)) {
 			continue
 		}
 		found := retainedIn(top, entries)
@@ -62,4 +66,15 @@ func retainedIn(top string, entries undolog.Entries) []string {
 // dataTree returns the tree at dir without its internal paths, and without the paths in foreign.
 func (g *Gate) dataTree(dir string, foreign ...string) treetar.Tree {
 	return treetar.Tree{Dir: dir, Foreign: foreign, Internal: g.internalPaths(dir)}
+}
+
+// hasData is [presence.Config.HasData].
+func (g *Gate) hasData(dir string) bool {
+	tree := g.dataTree(dir)
+	if !g.isSwapping(dir) {
+		// A stage without a record is no proof either that a new disk has the volume's data.
+		tree.Internal = append(tree.Internal, treetar.StageName)
+	}
+	empty, err := treetar.IsEmpty(tree)
+	return !empty && !errors.Is(err, fs.ErrNotExist)
 }

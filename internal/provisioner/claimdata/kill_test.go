@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -70,7 +71,7 @@ func TestKillAtEveryStep(t *testing.T) {
 		for step, finished := 1, false; !finished && !t.Failed(); step++ {
 			finished = true
 			t.Run(fmt.Sprint(operation, " ", step), func(t *testing.T) {
-				host := realPath(t.TempDir())
+				host := fspath.Real(t.TempDir())
 				smallDisk(t, host, "64m")
 				smallDisk(t, host+"/disk", "8m")
 				n := newTestNodeIn(t, host)
@@ -99,7 +100,7 @@ func TestKillAtEveryStep(t *testing.T) {
 				}
 				for _, v := range volumes {
 					if v.pv == nil {
-						testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
+						testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), v.Path, false))
 					} else {
 						testkit.Must(t, n.checkMount(New(n.cfg), v))
 					}

@@ -57,7 +57,7 @@ func (s *Session) wasFollowed(v *Volume, link string) bool {
 		changed := time.Unix(stat.Ctim.Unix())
 		isNewer := func(writable string) bool { return s.writableSince[filepath.Clean(writable)].After(changed) }
 		older := slices.DeleteFunc(slices.Concat(s.writable, s.writableByObjects), isNewer)
-		if !changed.Before(s.lastRead[v.Claim]) || dirAbove(path, s.writableDirs(older)) != "" {
+		if !changed.Before(s.lastRead[v.Claim]) || s.dirAbove(path, s.writableDirs(older)) != "" {
 			return false
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,7 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
@@ -45,7 +45,7 @@ func (e *LinkError) Error() string {
 	return fmt.Sprintf("%s is a symlink, which is not followed because containers can write to %s: %s", e.Link, e.Writable, remedy)
 }
 
-// resolve is realPath for the path of a volume. The error is a *LinkError.
+// resolve is [fspath.Real] for the path of a volume. The error is a *LinkError.
 func (s *Session) resolve(v *Volume, path string) (string, error) {
 	resolved, rest := "/", path
 	for links := 0; rest != ""; {
@@ -58,7 +58,7 @@ func (s *Session) resolve(v *Volume, path string) (string, error) {
 			resolved = next
 			continue
 		}
-		if links++; err != nil || links > maxSymlinks {
+		if links++; err != nil || links > mounttable.MaxSymlinks {
 			return s.resolveParent(v, path)
 		}
 
@@ -88,10 +88,9 @@ func (s *Session) resolveParent(v *Volume, path string) (string, error) {
 }
 
 // isRedirected reports whether resolve would reject a volume whose path is only compared with others. Like
-// resolveIfLocal, it touches no filesystem that may hang.
+// [mounttable.Table.Resolve], it touches no filesystem that may hang.
 func (s *Session) isRedirected(v *Volume) (found bool) {
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	followLinks(mounts, s.confine(v.Path), func(link string) {
+	s.mounts().FollowLinks(s.confine(v.Path), func(link string) {
 		target, _ := os.Readlink(link) // No link with an empty target is on record.
 		found = found || !s.isOwnersLink(v, link, target)
 	})
@@ -100,11 +99,11 @@ func (s *Session) isRedirected(v *Volume) (found bool) {
 
 // writableAbove returns a directory above a file that a container can write, or "". The file's parent has no symlinks.
 func (s *Session) writableAbove(file string) string {
-	return dirAbove(file, s.writableDirs(slices.Concat(s.writable, s.writableByObjects)))
+	return s.dirAbove(file, s.writableDirs(slices.Concat(s.writable, s.writableByObjects)))
 }
 
 // dirAbove returns the one of some directories that contains a file, or "". The file's parent has no symlinks.
-func dirAbove(file string, dirs []string) string {
+func (g *Gate) dirAbove(file string, dirs []string) string {
 	var ancestors []fs.FileInfo
 	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Lstat(dir); err == nil {
@@ -112,13 +111,13 @@ func dirAbove(file string, dirs []string) string {
 		}
 	}
 
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
+	mounts := g.mounts()
 	for _, writable := range dirs {
-		dir := resolveAmong(mounts, writable)
-		if dir != "/" && within(filepath.Dir(file), dir) {
+		dir := mounts.Resolve(writable)
+		if dir != "/" && fspath.Within(filepath.Dir(file), dir) {
 			return dir
 		}
-		if mayHang(topMount(mounts, dir)) {
+		if mounts.RemotePointOf(dir) != "" {
 			continue
 		}
 		// A bind mount shows the same directory at another path.
@@ -135,10 +134,7 @@ func dirAbove(file string, dirs []string) string {
 func (s *Session) writableDirs(paths []string) []string {
 	// These have the containers' own filesystems, and the volumes that end with their pods.
 	dirs := []string{filepath.Join(s.cfg.Owner.Root, "containerd"), "/var/lib/containerd", s.cfg.PodsDir}
-	dirs = slices.AppendSeq(dirs, maps.Values(s.cfg.OtherNodes))
-	for _, pool := range s.pools() {
-		dirs = append(dirs, string(pool))
-	}
+	dirs = append(dirs, s.managedDirs()...)
 	for _, path := range paths {
 		if class := pathclass.Of(path); class.IsData() || class == pathclass.Node {
 			dirs = append(dirs, s.confine(path))

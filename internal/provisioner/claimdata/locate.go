@@ -10,11 +10,13 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/localvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // errLost is matched by the error for a volume whose directory is gone, although its pool or disk is
@@ -52,6 +54,35 @@ func (s *Session) locate(ctx context.Context, v *Volume) (place, error) {
 	}
 }
 
+// checkVolumeResponds probes the filesystems above and inside a volume. For a server that goes away after the probe,
+// see whileResponding.
+func (g *Gate) checkVolumeResponds(ctx context.Context, v *Volume) error {
+	if pool, _ := dirpool.At(v.Path); v.Kind == Directory && !g.IsPool(string(pool)) {
+		// Any pool may have the volume; see poolOf.
+		if _, err := g.respondingPools(ctx); err != nil {
+			return err
+		}
+	}
+	path := g.confine(v.Path)
+	if err := g.Disks.AwaitAutomount(ctx, path, g.Disks.Timeout); err != nil {
+		return err
+	}
+	return g.Disks.Probe(ctx, g.Disks.Shares(path)...)
+}
+
+// respondingPools returns the pools that can be touched, and an error for each other pool.
+func (g *Gate) respondingPools(ctx context.Context) (pools []dirpool.Pool, _ error) {
+	var errs []error
+	for _, pool := range g.pools() {
+		if err := g.Disks.CheckResponds(ctx, string(pool)); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", pool, err))
+			continue
+		}
+		pools = append(pools, pool)
+	}
+	return pools, errors.Join(errs...)
+}
+
 func (s *Session) locateDirectory(v *Volume) (place, error) {
 	name := v.dirName()
 	if !dirpool.ValidName(name) {
@@ -67,7 +98,7 @@ func (s *Session) locateDirectory(v *Volume) (place, error) {
 
 	if !pool.Has(name) {
 		err := fmt.Errorf("%w: no pool of this node has the volume %s: mount its disk, or restore or import its data", errLost, name)
-		return place{path: realPath(pool.Path(name)), pool: pool}, err
+		return place{path: fspath.Real(pool.Path(name)), pool: pool}, err
 	}
 
 	record, err := pool.Record(name)
@@ -92,7 +123,7 @@ func (g *Gate) checkPool(pool dirpool.Pool) error {
 	err := g.cfg.Owner.Check(pool)
 	if errors.Is(err, dirpool.ErrHeld) {
 		return fmt.Errorf(`%w; or, if no other node uses it and its present content is what you want, run %q`,
-			err, shellword.Command("holdfast disks takeover", string(pool)))
+			err, presence.TakeoverCommand(string(pool)))
 	}
 	return err
 }
@@ -121,11 +152,11 @@ func (g *Gate) poolOf(v *Volume) dirpool.Pool {
 func (s *Session) attach(pool dirpool.Pool, name string) (string, error) {
 	if !pool.Attached(name) {
 		if err := pool.Attach(name); err != nil {
-			return realPath(pool.Path(name)), err
+			return fspath.Real(pool.Path(name)), err
 		}
 		s.attached = append(s.attached, poolVolume{pool, name})
 	}
-	dir := realPath(pool.Path(name))
+	dir := fspath.Real(pool.Path(name))
 	// Only the error matters: it shows whether the directory can be read.
 	_, err := treetar.IsEmpty(treetar.Tree{Dir: dir})
 	if errors.Is(err, fs.ErrNotExist) || dirpool.IsCorruption(err) {
@@ -147,7 +178,7 @@ func (s *Session) locatePath(v *Volume) (place, error) {
 			return found, fmt.Errorf("PersistentVolume %s %w", v.pv.Name, stale)
 		}
 	}
-	if err := s.checkDisk(path); err != nil {
+	if err := s.Disks.Check(path); err != nil {
 		return found, err
 	}
 	info, err := os.Stat(found.path)

@@ -2,11 +2,9 @@ package claimdata
 
 import (
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
@@ -32,27 +30,4 @@ func (l lookalike) cause() string {
 func (l lookalike) remedy() shellword.Remedy {
 	return shellword.Remedyf("if a restore or an import was interrupted, the volume may have only a part of its files: stop its pods, and repeat that command "+
 		"with --overwrite, which replaces the present files; otherwise rename %s, and restart the pods", string(l))
-}
-
-// setLookalike stores the finding about a claim or a host directory, or removes it if found is empty.
-func (g *Gate) setLookalike(name string, found lookalike) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if found == "" {
-		delete(g.lookalikes, name)
-	} else {
-		g.lookalikes[name] = found
-	}
-}
-
-func (g *Gate) lookalikeProblems(isUsed func(name string) bool) (problems []health.Problem) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(g.lookalikes)) {
-		if found := g.lookalikes[name]; isUsed(name) {
-			problem := health.Problem{Code: health.VolumeFailed, Severity: health.Warning, Message: found.cause(), Hint: found.remedy()}
-			problems = append(problems, about(name, problem))
-		}
-	}
-	return problems
 }

@@ -51,8 +51,8 @@ func TestNamesInAVolumeAreOnlyData(t *testing.T) {
 
 				gate := New(n.cfg)
 				testkit.Must(t, n.checkMount(gate, v))
-				testkit.Must(t, gate.CheckHostPath(v.Path))
-				testkit.Must(t, gate.CheckHostPath(v.Path+"/d/below"))
+				testkit.Must(t, gate.CheckHostPath(t.Context(), v.Path, false))
+				testkit.Must(t, gate.CheckHostPath(t.Context(), v.Path+"/d/below", false))
 				if hidden := gate.TrashesIn(v.Path); len(hidden) > 0 {
 					t.Errorf("containers do not see %q", hidden)
 				}
@@ -119,7 +119,7 @@ func TestStageWithoutRecordIsReported(t *testing.T) {
 		},
 		"above a hostPath": func(n *testNode, g *Gate) (*Volume, func() error) {
 			content.write(n.t, n.path("srv"))
-			return HostDirectory(n.path("srv")), func() error { return g.CheckHostPath(n.path("srv/db")) }
+			return HostDirectory(n.path("srv")), func() error { return g.CheckHostPath(t.Context(), n.path("srv/db"), false) }
 		},
 		"device": func(n *testNode, g *Gate) (*Volume, func() error) {
 			v := n.device("db", corev1.PersistentVolumeFilesystem)
@@ -169,7 +169,7 @@ func TestStageRecordOutlastsMissingDisk(t *testing.T) {
 	record.Path = n.path("bare") // It stands for the mount point without its disk.
 	testkit.Must(t, os.Mkdir(record.Path, 0o755))
 	testkit.Must(t, record.save())
-	testkit.Must(t, New(n.cfg).CheckHostPath(record.Path))
+	testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), record.Path, false))
 	n.wantStageRecords(1)
 }
 

@@ -5,28 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
-// A missingDisk is the finding that the disk of a claim or a host directory is not mounted.
-type missingDisk struct {
-	*MissingDiskError
-	since time.Time
-	// resolved is the path of the volume or submount without symlinks.
-	resolved string
-	// point is the mount point that resolved was below at the time of the finding.
-	point string
-	// waits is set if pods wait for the disk.
-	waits bool
-}
+// automountTimeout is how long one attempt to set up a pod's volume waits for an automount.
+const automountTimeout = 10 * time.Second
 
 // CheckMount returns an error if no pod may use a local or hostPath PersistentVolume now. It completes
 // an interrupted replacement of the volume's data. The provisioner's own CheckMount compares the
@@ -39,19 +29,60 @@ func (g *Gate) CheckMount(ctx context.Context, pv *corev1.PersistentVolume, clai
 	if v.Kind != Path {
 		return g.checkFiles(ctx, v)
 	}
+	return g.afterDisk(ctx, v, func() error { return g.checkFiles(ctx, v) })
+}
+
+// CheckHostPath is [Gate.CheckMount] for a pod's own hostPath volume. The pod waits for the recorded disks only if
+// isData is set.
+func (g *Gate) CheckHostPath(ctx context.Context, path string, isData bool) error {
+	v := HostDirectory(path)
+	if isData {
+		return g.afterDisk(ctx, v, func() error { return g.finishSwaps(path) })
+	}
 	if err := g.checkAutomount(ctx, v); err != nil {
 		return err
 	}
-	return afterDisk(g.checkDiskForPod(v), func() error { return g.checkFiles(ctx, v) })
+	return g.finishSwaps(path)
 }
 
-// afterDisk runs check unless errDisk says that the volume's own disk is unusable. The error of check comes before
-// one for missing submounts, because a subPath may be spared by the latter.
-func afterDisk(errDisk error, check func() error) error {
-	if missing, ok := errors.AsType[*MissingDiskError](errDisk); errDisk != nil && (!ok || !missing.IsPartial()) {
-		return errDisk
+// afterDisk records which disks a Path is on, or that one of them is missing. It then runs check, unless the pod must
+// wait for the volume's own disk.
+func (g *Gate) afterDisk(ctx context.Context, v *Volume, check func() error) error {
+	if err := g.checkAutomount(ctx, v); err != nil {
+		return err
 	}
-	return cmp.Or(check(), errDisk)
+	path := g.confine(v.Path)
+	missing := g.Disks.Missing(path, v.showsSubmounts())
+	g.setMissing(v.Claim, missing)
+	waits := missing != nil && missing.Waits
+	if waits && !missing.IsPartial() {
+		return missing
+	}
+
+	if missing == nil {
+		// Neither a full disk nor a damaged record may block a pod from its data.
+		_ = g.Disks.Accept(path)
+		if v.showsSubmounts() {
+			_ = g.Disks.AcceptSubmounts(path)
+		}
+	}
+	given := binding{path: path, resolved: fspath.Real(path)}
+	g.note(v.Claim, func(f *findings) { f.binding = given })
+
+	// The error of check comes before one for missing submounts, because a subPath may be spared by the latter.
+	if err := check(); err != nil || !waits {
+		return err
+	}
+	return missing
+}
+
+// checkAutomount must precede the other checks of a volume, each of which would block while the disk is absent.
+func (g *Gate) checkAutomount(ctx context.Context, v *Volume) error {
+	err := g.Disks.AwaitAutomount(ctx, g.confine(v.Path), min(automountTimeout, g.Disks.Timeout))
+	if missing, ok := errors.AsType[*presence.MissingDiskError](err); ok {
+		g.setMissing(v.Claim, missing)
+	}
+	return err
 }
 
 // checkFiles is the part of [Gate.CheckMount] that follows the check of the disk.
@@ -68,7 +99,7 @@ func (g *Gate) checkFiles(ctx context.Context, v *Volume) error {
 		}
 	}
 
-	dir := realPath(g.pathOf(v))
+	dir := fspath.Real(g.pathOf(v))
 	if err := g.checkNotInCluster(v, dir); err != nil {
 		return err
 	}
@@ -83,10 +114,10 @@ func (g *Gate) checkFiles(ctx context.Context, v *Volume) error {
 	return g.recoverTree(v, top)
 }
 
-// CheckHostPath completes the interrupted swaps that a pod would see through its own hostPath volume, and returns
+// finishSwaps completes the interrupted swaps that a pod would see through its own hostPath volume, and returns
 // an error if one remains.
-func (g *Gate) CheckHostPath(path string) error {
-	resolved := resolveIfLocal(path)
+func (g *Gate) finishSwaps(path string) error {
+	resolved := g.mounts().Resolve(path)
 	var dirs []string
 	var found lookalike
 	for dir := resolved; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
@@ -107,112 +138,4 @@ func (g *Gate) CheckHostPath(path string) error {
 		}
 	}
 	return nil
-}
-
-// CheckHostData is [Gate.CheckHostPath] for a volume with data, whose disks the pod must also wait for.
-func (g *Gate) CheckHostData(path string) error {
-	errDisk := g.checkDiskForPod(HostDirectory(path))
-	return afterDisk(errDisk, func() error { return g.CheckHostPath(path) })
-}
-
-// checkDiskForPod records which disk a volume is on, or that its disk is missing. A missing disk is an
-// error only if the pod is to wait.
-func (g *Gate) checkDiskForPod(v *Volume) error {
-	path := g.confine(v.Path)
-	showsSubmounts := v.showsSubmounts()
-	missing := g.findMissingDisk(v)
-	if missing == nil {
-		g.setMissing(v.Claim, nil)
-		// Neither a full disk nor a damaged record may block a pod from its data.
-		_ = g.acceptDisk(path)
-		if showsSubmounts {
-			_ = g.acceptSubmounts(path)
-		}
-		g.noteBinding(v.Claim, path)
-		return nil
-	}
-
-	wait := g.cfg.WaitForDisks
-	found := missingDisk{MissingDiskError: missing, since: time.Now(), resolved: realPath(missing.Path), waits: wait}
-	found.point, _ = mountPointOf(found.resolved) // The check has just read the mount table.
-	g.setMissing(v.Claim, &found)
-	if !wait || missing.IsPartial() { // Containers may start.
-		g.noteBinding(v.Claim, path)
-	}
-	if wait {
-		return missing
-	}
-	return nil
-}
-
-// setMissing stores the finding about a claim's disk, or removes it if found is nil.
-func (g *Gate) setMissing(claim string, found *missingDisk) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if found == nil {
-		delete(g.missing, claim)
-		return
-	}
-	if earlier, ok := g.missing[claim]; ok {
-		found.since = earlier.since
-	}
-	g.missing[claim] = *found
-}
-
-// Problems returns what the checks have found about the claims and host directories for which isUsed returns true.
-// It touches no volume, so a filesystem that hangs does not block it.
-func (g *Gate) Problems(isUsed func(claim string) bool) []health.Problem {
-	return slices.Concat(
-		g.missingDisks(isUsed),
-		g.lookalikeProblems(isUsed),
-		g.partlyWrittenDevices(isUsed),
-		g.exportProblems(),
-	)
-}
-
-func claimObject(claim string) health.Object {
-	namespace, name, _ := strings.Cut(claim, "/")
-	return health.Object{Kind: "PersistentVolumeClaim", Namespace: namespace, Name: name}
-}
-
-func (g *Gate) missingDisks(isUsed func(claim string) bool) []health.Problem {
-	g.mu.Lock()
-	missing := maps.Clone(g.missing)
-	g.mu.Unlock()
-
-	var problems []health.Problem
-	for _, claim := range slices.Sorted(maps.Keys(missing)) {
-		found := missing[claim]
-		if !isUsed(claim) || g.hasChanged(found) {
-			g.setMissing(claim, nil) // the next attempt to mount the volume checks it again
-			continue
-		}
-		problem := health.Problem{
-			Code:     health.VolumeDiskMissing,
-			Severity: health.Error,
-			Message:  found.cause(),
-			Hint:     found.remedy(),
-			Since:    found.since,
-		}
-		if !found.waits {
-			problem.Severity = health.Warning
-			problem.Message += ", and its pods were started without their data"
-			problem.Hint += "; then delete the pods. With disks.waitForMounts: true they would have waited"
-		}
-		problems = append(problems, about(claim, problem))
-	}
-	return problems
-}
-
-// hasChanged reports whether a disk was mounted or a directory taken over since a finding.
-func (g *Gate) hasChanged(found missingDisk) bool {
-	if found.Automount {
-		return g.automountAbove(found.Path) == ""
-	}
-	recorded, err := readMountFile(g.mountFile(found.Mount))
-	if err != nil || recorded != found.Mount {
-		return true
-	}
-	point, err := mountPointOf(found.resolved)
-	return err == nil && point != found.point
 }

@@ -6,46 +6,14 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-func TestMountCheck(t *testing.T) {
-	recorded := Mount{Path: "/srv/data", Point: "/mnt/disk", Filesystem: "ext4 1"}
-	const there, missing, replaced, hidden = "there", "missing", "replaced", "hidden"
-	for name, test := range map[string]struct {
-		now  dirState
-		want string
-	}{
-		"the disk is mounted":              {dirState{"/mnt/disk/data", "/mnt/disk", "ext4 1", true}, there},
-		"the application has emptied it":   {dirState{"/mnt/disk/data", "/mnt/disk", "ext4 1", false}, there},
-		"the disk is not mounted":          {dirState{"/mnt/disk/data", "/", "ext4 0", false}, missing},
-		"a pod wrote to its mount point":   {dirState{"/mnt/disk/data", "/", "ext4 0", true}, missing},
-		"the link to it dangles":           {dirState{"/srv/data", "/", "ext4 0", false}, missing},
-		"a blank disk has its place":       {dirState{"/mnt/disk/data", "/mnt/disk", "xfs 2", false}, replaced},
-		"the data was copied to that disk": {dirState{"/mnt/disk/data", "/mnt/disk", "xfs 2", true}, there},
-		"the link leads to another disk":   {dirState{"/mnt/big/data", "/mnt/big", "xfs 2", true}, there},
-		"it has a disk to itself now":      {dirState{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", true}, there},
-		"a blank disk is mounted over it":  {dirState{"/mnt/disk/data", "/mnt/disk/data", "xfs 2", false}, hidden},
-	} {
-		got := missing
-		switch err := recorded.check(test.now); {
-		case err == nil:
-			got = there
-		case err.Replaced:
-			got = replaced
-		case err.HiddenBy != "":
-			got = hidden
-		}
-		if got != test.want {
-			t.Errorf("%s: the data is %s, want %s", name, got, test.want)
-		}
-	}
-}
-
 func isMissingDisk(err error) bool {
-	_, ok := errors.AsType[*MissingDiskError](err)
+	_, ok := errors.AsType[*presence.MissingDiskError](err)
 	return ok
 }
 
@@ -117,16 +85,16 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			n.cfg.WaitForDisks = waits
 			gate, dir := New(n.cfg), n.path("disk/photos")
 			disktest.Tmpfs(t, n.path("disk"))
-			testkit.Must(t, gate.CheckHostData(dir))
-			if volume, _ := gate.UnmountedDisk(dir); volume != "" {
+			testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
+			if volume, _ := gate.Disks.UnmountedDisk(dir); volume != "" {
 				t.Errorf("the disk of %s counts as unmounted", volume)
 			}
 			disktest.Unmount(t, n.path("disk"))
-			if volume, point := gate.UnmountedDisk(dir + "/2026"); volume != dir || point != n.path("disk") {
+			if volume, point := gate.Disks.UnmountedDisk(dir + "/2026"); volume != dir || point != n.path("disk") {
 				t.Errorf("unmounted: got the volume %q at %q", volume, point)
 			}
 
-			if err := gate.CheckHostData(dir); isMissingDisk(err) != waits {
+			if err := gate.CheckHostPath(t.Context(), dir, true); isMissingDisk(err) != waits {
 				t.Errorf("got %v, want to wait: %t", err, waits)
 			}
 			switch got := gate.Problems(allUsed); {
@@ -139,7 +107,7 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			}
 
 			testkit.Must(t, gate.Takeover(dir))
-			testkit.Must(t, gate.CheckHostData(dir))
+			testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 			if got := gate.Problems(allUsed); len(got) > 0 {
 				t.Errorf("after the takeover: got %v", got)
 			}
@@ -154,7 +122,7 @@ func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
 	n := newTestNode(t)
 	gate, dir := New(n.cfg), n.path("disk/photos")
 	files{}.write(t, dir)
-	testkit.Must(t, gate.CheckHostData(dir))
+	testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 	startContainer(t, dir, "ro")
 	disktest.Tmpfs(t, n.path("disk"))
 
@@ -165,7 +133,7 @@ func TestDiskHidesDirectoryOfAnotherEngine(t *testing.T) {
 
 func TestRestoredNodeWaitsForDisk(t *testing.T) {
 	n, v := unmountedVolume(t)
-	records, err := New(n.cfg).Mounts()
+	records, err := New(n.cfg).Disks.Volumes()
 	testkit.Must(t, err)
 	testkit.Must(t, os.RemoveAll(n.cfg.Owner.StateDir))
 	testkit.Must(t, New(n.cfg).AddMounts(records))
@@ -179,11 +147,11 @@ func TestMissingDestination(t *testing.T) {
 	n := newTestNode(t)
 	gate, dir := New(n.cfg), n.path("usb/snapshots")
 	disktest.Tmpfs(t, n.path("usb"))
-	testkit.Must(t, gate.CheckDestination(dir))
+	testkit.Must(t, gate.Disks.CheckDestination(dir))
 	disktest.Unmount(t, n.path("usb"))
-	if err := gate.CheckDestination(dir); !isMissingDisk(err) {
+	if err := gate.Disks.CheckDestination(dir); !isMissingDisk(err) {
 		t.Errorf("got %v", err)
 	}
 	testkit.Must(t, gate.Takeover(dir))
-	testkit.Must(t, gate.CheckDestination(dir))
+	testkit.Must(t, gate.Disks.CheckDestination(dir))
 }

@@ -9,8 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/sys/mountinfo"
-
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -36,9 +35,10 @@ func mountAt(path string) enclave {
 
 // enclaves returns the directories of nodes, and the backups, that are inside dir or are dir.
 func (g *Gate) enclaves(dir string, backups []string) (found []enclave) {
+	mounts := g.mounts()
 	add := func(path, description string) {
-		relative, inside := below(resolveIfLocal(path), dir)
-		isKnown := slices.ContainsFunc(found, func(e enclave) bool { return within(relative, e.path) })
+		relative, inside := fspath.Rel(mounts.Resolve(path), dir)
+		isKnown := slices.ContainsFunc(found, func(e enclave) bool { return fspath.Within(relative, e.path) })
 		if path != "" && inside && !isKnown {
 			found = append(found, enclave{path: relative, description: description})
 		}
@@ -66,7 +66,7 @@ const notInBackup = "omitted from backups"
 func excludedIn(dir string, paths []string) (found []enclave) {
 	for _, relative := range paths {
 		path := filepath.Join(dir, relative)
-		isPresent := exists(path) && realPath(filepath.Dir(path)) == filepath.Dir(path)
+		isPresent := exists(path) && fspath.Real(filepath.Dir(path)) == filepath.Dir(path)
 		if filepath.IsLocal(relative) && (isPresent || isDevice(dir)) {
 			found = append(found, enclave{path: relative, description: notInBackup})
 		}
@@ -76,16 +76,18 @@ func excludedIn(dir string, paths []string) (found []enclave) {
 
 // shows reports whether a mount of path shows any of dir. A mount of the host's root directory does not count,
 // because its purpose is to inspect the host.
-func shows(path, dir string) bool { return path != "/" && (within(path, dir) || within(dir, path)) }
+func shows(path, dir string) bool {
+	return path != "/" && (fspath.Within(path, dir) || fspath.Within(dir, path))
+}
 
 // mountsIn returns the mount points below dir.
-func mountsIn(dir string) (found []enclave, _ error) {
-	mounts, err := diskprobe.Mounts()
+func (g *Gate) mountsIn(dir string) (found []enclave, _ error) {
+	mounts, err := g.Disks.Mounts()
 	if err != nil {
-		return nil, fmt.Errorf("read the mount table: %w", err)
+		return nil, err
 	}
-	for _, m := range mounts {
-		relative, inside := below(m.Mountpoint, dir)
+	for _, m := range mounts.All {
+		relative, inside := fspath.Rel(m.Mountpoint, dir)
 		mount := mountAt(relative)
 		if inside && relative != "." && !slices.Contains(found, mount) {
 			found = append(found, mount)
@@ -101,7 +103,7 @@ func outermost(all []enclave) (outer []enclave) {
 		covered := false
 		for j, other := range all {
 			isEarlierDuplicate := other.path == e.path && j < i
-			isParent := other.path != e.path && within(e.path, other.path)
+			isParent := other.path != e.path && fspath.Within(e.path, other.path)
 			covered = covered || isEarlierDuplicate || isParent
 		}
 		if !covered {
@@ -139,6 +141,7 @@ func (n neighbor) description() string {
 // neighbors returns the other claims whose directories are dir, inside it or above it. A directory
 // that is reached through a bind mount is not recognized here, but [Gate.writers] finds its pods.
 func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
+	mounts := s.mounts()
 	for _, other := range s.volumes {
 		if other.Claim == v.Claim {
 			continue
@@ -147,8 +150,8 @@ func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
 		if other.Kind == Directory && v.Kind == Directory {
 			continue
 		}
-		n := neighbor{other.Claim, resolveIfLocal(s.pathOf(other))}
-		overlaps := within(n.dir, dir) || within(dir, n.dir)
+		n := neighbor{other.Claim, mounts.Resolve(s.pathOf(other))}
+		overlaps := fspath.Within(n.dir, dir) || fspath.Within(dir, n.dir)
 		if overlaps && !slices.Contains(found, n) {
 			found = append(found, n)
 		}
@@ -164,77 +167,12 @@ func (g *Gate) pathOf(v *Volume) string {
 	return g.confine(v.Path)
 }
 
-// maxSymlinks is the kernel's limit of the symlinks in a path.
-const maxSymlinks = 40
-
-// resolveIfLocal is realPath for a path that is only compared with the volume at hand. A server that
-// does not respond must not block the work on other volumes, so the part of the path that is on a
-// filesystem that may hang is left as it is, even if a symlink leads there.
-func resolveIfLocal(path string) string {
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	return resolveAmong(mounts, path)
-}
-
-// resolveAmong is resolveIfLocal for a mount table that has been read.
-func resolveAmong(mounts []*mountinfo.Info, path string) string {
-	return followLinks(mounts, path, func(string) {})
-}
-
-// followLinks is resolveAmong, and calls visit with each symlink that it follows.
-func followLinks(mounts []*mountinfo.Info, path string, visit func(link string)) string {
-	if !filepath.IsAbs(path) {
-		return path
-	}
-	resolved, rest := "/", path
-	for links := 0; rest != ""; {
-		var name string
-		name, rest, _ = strings.Cut(rest, "/")
-		next := filepath.Join(resolved, name)
-		if mayHang(topMount(mounts, next)) {
-			return filepath.Join(next, rest)
-		}
-		target, err := os.Readlink(next)
-		if err != nil {
-			resolved = next // It is no symlink, or does not exist.
-			continue
-		}
-
-		if links++; links > maxSymlinks {
-			return path
-		}
-		visit(next)
-		if filepath.IsAbs(target) {
-			resolved = "/"
-		}
-		rest = target + "/" + rest
-	}
-	return resolved
-}
-
-// remoteMountOf returns the mount point above path if that filesystem may hang, and otherwise "". It does
-// not touch path.
-func remoteMountOf(path string) string {
-	mounts, _ := diskprobe.Mounts() // Without a mount table, every path counts as local.
-	if m := topMount(mounts, path); mayHang(m) {
-		return m.Mountpoint
-	}
-	return ""
-}
-
-// mayHang reports whether an access to a result of topMount waits for a server, a process or an automount.
-func mayHang(m *mountinfo.Info) bool {
-	if m == nil {
-		return false
-	}
-	kind, _, _ := strings.Cut(m.FSType, ".") // a FUSE filesystem is fuse.NAME
-	return slices.Contains([]string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse", "autofs"}, kind)
-}
-
 // poolsNear returns the pools that may be on the same filesystem as dir. It touches none of them.
 func (g *Gate) poolsNear(dir string) []dirpool.Pool {
+	mounts := g.mounts()
 	return slices.DeleteFunc(g.pools(), func(pool dirpool.Pool) bool {
-		remote := remoteMountOf(resolveIfLocal(string(pool)))
-		return remote != "" && !within(dir, remote)
+		remote := mounts.RemotePointOf(mounts.Resolve(string(pool)))
+		return remote != "" && !fspath.Within(dir, remote)
 	})
 }
 

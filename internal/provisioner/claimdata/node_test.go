@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -77,7 +78,7 @@ type testNode struct {
 
 func newTestNode(t *testing.T) *testNode {
 	t.Helper()
-	return newTestNodeIn(t, realPath(t.TempDir()))
+	return newTestNodeIn(t, fspath.Real(t.TempDir()))
 }
 
 func newTestNodeIn(t *testing.T, host string) *testNode {

@@ -10,10 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // ErrHasData is returned instead of replacing data without being asked to.
@@ -68,7 +70,7 @@ type Change struct {
 
 	// at is the directory or device that receives the data.
 	at place
-	// lost indicates that the volume's directory is gone; see [errLost].
+	// lost indicates that the volume's directory is gone, as with [errLost], or that a new disk is there to be filled.
 	lost bool
 	// damaged indicates that the volume is a Directory that cannot be read.
 	damaged bool
@@ -273,7 +275,7 @@ func (p *Plan) Affects(name string) bool {
 		case name == c.Volume.Claim:
 			return true
 		case filepath.IsAbs(name):
-			dir := resolveIfLocal(p.session.confine(name))
+			dir := p.session.mounts().Resolve(p.session.confine(name))
 			return shows(dir, c.at.path) && !c.isInEnclave(neighbor{dir: dir})
 		default:
 			return slices.ContainsFunc(c.neighbors, func(n neighbor) bool { return n.claim == name && !c.isInEnclave(n) })
@@ -321,7 +323,8 @@ func (p *Plan) place(ctx context.Context, c *Change, entries []poolEntry) error 
 	if link, ok := errors.AsType[*LinkError](err); ok {
 		link.isFixed = v.fromBackup()
 	}
-	c.lost = errors.Is(err, errLost)
+	missing, isDiskMissing := errors.AsType[*presence.MissingDiskError](err)
+	c.lost = errors.Is(err, errLost) || (isDiskMissing && missing.State == presence.Replaced)
 	switch {
 	case errors.Is(err, dirpool.ErrDamaged):
 		c.damaged = true
@@ -375,7 +378,7 @@ func (p *Plan) findShared() {
 				continue
 			}
 			isEarlierDuplicate := j < i && other.at.path == c.at.path
-			isInOtherVolume := other.Volume.Kind == Directory && within(c.at.path, other.at.path)
+			isInOtherVolume := other.Volume.Kind == Directory && fspath.Within(c.at.path, other.at.path)
 			if isEarlierDuplicate || isInOtherVolume {
 				c.Action = Share
 				c.notef("it shares the directory of %s, and so has the same data", Describe(other.Volume.Claim))
@@ -424,7 +427,7 @@ func (p *Plan) findEnclaves(c *Change) error {
 		return nil
 	}
 	s := p.session
-	mounts, err := mountsIn(c.at.path)
+	mounts, err := p.session.mountsIn(c.at.path)
 	if err != nil {
 		return err
 	}
@@ -434,7 +437,7 @@ func (p *Plan) findEnclaves(c *Change) error {
 		enclaves = append(enclaves, excludedIn(c.at.path, c.Excluded)...)
 	}
 	for _, n := range c.neighbors {
-		relative, inside := below(n.dir, c.at.path)
+		relative, inside := fspath.Rel(n.dir, c.at.path)
 		if inside && relative != "." && p.mustExclude(n) {
 			enclaves = append(enclaves, enclave{path: relative, description: n.description(), claim: n.claim})
 		}
@@ -560,11 +563,11 @@ func (p *Plan) addNotes(c *Change) {
 
 	for _, n := range c.neighbors {
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
-		if within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
+		if fspath.Within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
 			c.notef("%s shares its files, and has the new data too", Describe(n.claim))
 		}
-		isLeft := slices.ContainsFunc(c.enclaves, func(e enclave) bool { return within(n.dir, filepath.Join(c.at.path, e.path)) })
-		if !within(c.at.path, n.dir) && !isTarget && !isLeft {
+		isLeft := slices.ContainsFunc(c.enclaves, func(e enclave) bool { return fspath.Within(n.dir, filepath.Join(c.at.path, e.path)) })
+		if !fspath.Within(c.at.path, n.dir) && !isTarget && !isLeft {
 			c.notef("%s is inside it and has no data, so it is filled too; that copy may be inconsistent, so restore it from its own backup",
 				Describe(n.claim))
 		}
@@ -577,8 +580,8 @@ func (p *Plan) addNotes(c *Change) {
 	if v.Mount == "" || !v.fromBackup() {
 		return
 	}
-	dir := realPath(p.session.diskDir(v, c.at))
-	if point, err := mountPointOf(dir); err == nil && within(dir, v.Mount) && !within(point, v.Mount) {
+	dir := fspath.Real(p.session.diskDir(v, c.at))
+	if point := p.session.mounts().PointOf(dir); presence.IsBare(v.Mount, presence.Seen{Path: dir, Point: point}) {
 		c.notef("it was on a disk that was mounted at %s. Nothing is mounted there, so its data goes to the filesystem of %s", v.Mount, point)
 	}
 }

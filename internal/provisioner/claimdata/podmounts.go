@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/sys/mountinfo"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
@@ -62,21 +63,17 @@ func volumeMount(id string, m corev1.VolumeMount, all []corev1.VolumeMount) disk
 // checkWriters returns an error if a container writes the data of a volume to another directory than dir, which
 // a backup would read.
 func (s *Session) checkWriters(v *Volume, dir string) error {
-	mounts, err := diskprobe.Mounts()
-	if err != nil {
-		return fmt.Errorf("read the mount table: %w", err)
-	}
 	backing, err := diskprobe.BackingOf(dir)
 	if err != nil {
 		return err
 	}
 	isExcluded := func(path string) bool {
-		return slices.ContainsFunc(v.excludedPaths, func(relative string) bool { return within(path, filepath.Join(dir, relative)) })
+		return slices.ContainsFunc(v.excludedPaths, func(relative string) bool { return fspath.Within(path, filepath.Join(dir, relative)) })
 	}
 
 	// A container keeps a disk that the host has unmounted inside the volume. No other check would notice that disk.
 	parts := map[string]diskprobe.Backing{dir: backing}
-	for _, m := range s.submountRecords(s.confine(v.Path)) {
+	for _, m := range s.Disks.Submounts(s.confine(v.Path)) {
 		if backing.MountPointOf(m.Point) != m.Point && !isExcluded(m.Point) {
 			if parts[m.Point], err = diskprobe.BackingOf(m.Point); err != nil {
 				return err
@@ -84,21 +81,22 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 		}
 	}
 
+	mounts := s.mounts()
 	var writers []diskprobe.Container
 	for name, given := range s.podMounts {
 		source := dir
 		if name != v.Claim {
 			source = s.sourceOf(mounts, name)
 		}
-		inner, isInside := below(source, dir)
+		inner, isInside := fspath.Rel(source, dir)
 		isRead := isInside && !isExcluded(source) && backing.MountPointOf(source) == backing.MountPointOf(dir)
-		if !isRead && !within(dir, source) {
+		if !isRead && !fspath.Within(dir, source) {
 			continue
 		}
 
 		compare := func(c diskprobe.Container, m diskprobe.VolumeMount) (access diskprobe.Access) {
 			for part, backing := range parts {
-				if relative, ok := below(part, filepath.Join(source, m.SubPath)); ok && !m.IsPrefix && (part != dir || !isRead) {
+				if relative, ok := fspath.Rel(part, filepath.Join(source, m.SubPath)); ok && !m.IsPrefix && (part != dir || !isRead) {
 					access = max(access, backing.CompareInside(c, m, relative))
 				}
 			}
@@ -120,13 +118,13 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 }
 
 // sourceOf returns the directory of a key of [PodMounts], or "" if that cannot contain the data of another volume.
-func (s *Session) sourceOf(mounts []*mountinfo.Info, name string) string {
+func (s *Session) sourceOf(mounts mounttable.Table, name string) string {
 	if filepath.IsAbs(name) && pathclass.OnNode(name, s.cfg.Owner.Root).IsData() {
-		return resolveAmong(mounts, s.confine(name))
+		return mounts.Resolve(s.confine(name))
 	}
 	for _, v := range s.volumes {
 		if v.Claim == name && v.Kind == Path {
-			return resolveAmong(mounts, s.confine(v.Path))
+			return mounts.Resolve(s.confine(v.Path))
 		}
 	}
 	return ""

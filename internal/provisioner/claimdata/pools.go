@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // IsPool reports whether dir is the pool of a directory class.
@@ -22,7 +24,7 @@ func (g *Gate) Takeover(dir string) error {
 	if wasPartlyWritten, err := g.endRawWrite(dir); wasPartlyWritten {
 		return err
 	}
-	known, err := g.acceptDirectory(dir)
+	known, err := g.Disks.Takeover(dir)
 	if err == nil && !known {
 		return g.errNoPool(dir, ", nor a directory whose disk the node has recorded")
 	}
@@ -47,7 +49,7 @@ func (g *Gate) MovePool(ctx context.Context, from, to string, started func(volum
 	if class == "" {
 		return "", g.errNoPool(from, "")
 	}
-	if within(realPath(from), realPath(to)) || within(realPath(to), realPath(from)) {
+	if fspath.Within(fspath.Real(from), fspath.Real(to)) || fspath.Within(fspath.Real(to), fspath.Real(from)) {
 		return "", fmt.Errorf("%s and %s overlap: choose a directory on the new disk", from, to)
 	}
 
@@ -131,7 +133,7 @@ func (g *Gate) Release(ctx context.Context) []string {
 			err = g.release(ctx, pool)
 		}
 		if err != nil {
-			notes = append(notes, fmt.Sprintf(`%s was not released, so the next node needs %q to use it: %v`, pool, takeoverCommand(string(pool)), err))
+			notes = append(notes, fmt.Sprintf(`%s was not released, so the next node needs %q to use it: %v`, pool, presence.TakeoverCommand(string(pool)), err))
 		}
 	}
 	return notes

@@ -161,13 +161,8 @@ func (g *Gate) partlyWrittenDevices(isUsed func(claim string) bool) (problems []
 		if err != nil || !isUsed(w.Claim) {
 			continue
 		}
-		problems = append(problems, health.Problem{
-			Code:     health.VolumeFailed,
-			Severity: health.Error,
-			Object:   claimObject(w.Claim),
-			Message:  w.cause(),
-			Hint:     g.rawWriteRemedy(w),
-		})
+		problem := health.Problem{Code: health.VolumeFailed, Severity: health.Error, Message: w.cause(), Hint: g.rawWriteRemedy(w)}
+		problems = append(problems, about(w.Claim, problem))
 	}
 	return problems
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -82,16 +81,9 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	v.Length = survey.Length
 	v.hasSubvolumes = survey.Subvolumes
 	v.omittedPaths = tree.Foreign
-	v.Mount, err = s.separateMount(realPath(s.diskDir(v, at)))
+	v.Mount, v.Filesystem, err = s.Disks.DiskOf(s.diskDir(v, at))
 	if err != nil {
 		return nil, err
-	}
-
-	if v.Mount != "" {
-		v.Filesystem, err = diskprobe.FilesystemName(directoryOf(v.Mount))
-		if err != nil {
-			return nil, err
-		}
 	}
 
 	switch v.Kind {
@@ -100,7 +92,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	case Path:
 		v.Created = dirpool.BirthTime(at.path)
 		// A full disk must not prevent a backup to another disk. The next mount or backup tries again.
-		_ = s.acceptDisk(s.confine(v.Path))
+		_ = s.Disks.Accept(s.confine(v.Path))
 	default:
 	}
 

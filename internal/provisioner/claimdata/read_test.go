@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -208,7 +209,7 @@ func TestConfinePod(t *testing.T) {
 		{path: "root/volumes/pvc-1/data", ownData: true},
 	} {
 		path, readOnly := New(n.cfg).ConfinePod(n.path(test.path), test.ownData)
-		if within(path, n.cfg.ConfineDir) != test.confined || readOnly != test.readOnly {
+		if fspath.Within(path, n.cfg.ConfineDir) != test.confined || readOnly != test.readOnly {
 			t.Errorf("%+v: got %s, read-only: %t", test, path, readOnly)
 		}
 	}

@@ -24,7 +24,7 @@ func (g *Gate) recoverTree(v *Volume, top filesystem) error {
 				return err
 			}
 			r.release(top.dir)
-		case r.stagePlace == stagePlaceOf(top):
+		case r.stagePlace == g.stagePlaceOf(top):
 			// The crash was before the stage was created, or after it was removed. With another mount point, the
 			// stage might be on a disk that is missing.
 			r.id.RemoveEmpty(top.dir)
@@ -36,7 +36,7 @@ func (g *Gate) recoverTree(v *Volume, top filesystem) error {
 
 func (g *Gate) recoverStage(v *Volume, top filesystem, id treetar.StageID) error {
 	dir := top.dir
-	mounts, err := mountsIn(dir)
+	mounts, err := g.mountsIn(dir)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
@@ -155,7 +156,7 @@ func (p *Plan) Discard() (err error) {
 // isInEnclave reports whether a neighbor is in a pool or on a mount that the change leaves alone.
 func (c *Change) isInEnclave(n neighbor) bool {
 	return slices.ContainsFunc(c.enclaves, func(e enclave) bool {
-		return e.claim == "" && within(n.dir, filepath.Join(c.at.path, e.path))
+		return e.claim == "" && fspath.Within(n.dir, filepath.Join(c.at.path, e.path))
 	})
 }
 
@@ -232,7 +233,7 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 // checkExcluded returns an error if a pod has created an excluded path since the plan, which would replace it.
 func (c *Change) checkExcluded() error {
 	for _, e := range excludedIn(c.at.path, c.Excluded) {
-		if !c.damaged && !slices.ContainsFunc(c.enclaves, func(known enclave) bool { return within(e.path, known.path) }) {
+		if !c.damaged && !slices.ContainsFunc(c.enclaves, func(known enclave) bool { return fspath.Within(e.path, known.path) }) {
 			return fmt.Errorf("the excluded path %s has just been created: repeat the command", e.path)
 		}
 	}
@@ -249,7 +250,7 @@ func (p *Plan) assignExistingData() error {
 		case c.successor != nil:
 			err = p.session.rename(c.Volume, c.successor)
 		case c.Volume.Kind == Path:
-			err = p.session.acceptDisk(p.session.confine(c.Volume.Path))
+			err = p.session.Disks.Accept(p.session.confine(c.Volume.Path))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)

@@ -426,10 +426,10 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 			n := newTestNode(t)
 			v := n.hostPath("db", "srv/db", halfMoved)
 			n.recordStage(v.Path)
-			testkit.Must(t, New(n.cfg).CheckHostPath(n.path("srv/media")))
+			testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), n.path("srv/media"), false))
 			wantFiles(t, v.Path, halfMoved)
 
-			testkit.Must(t, New(n.cfg).CheckHostPath(n.path(path)))
+			testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), n.path(path), false))
 			wantFiles(t, v.Path, files{"a": "new"})
 			n.wantStageRecords(0)
 		})
@@ -438,7 +438,7 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 		n := newTestNode(t)
 		v := n.hostPath("db", "srv/db", withStageMarker(files{"b": "old", stage + "new/a": "new"}))
 		n.recordStage(v.Path)
-		testkit.Must(t, New(n.cfg).CheckHostPath(v.Path))
+		testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), v.Path, false))
 		wantFiles(t, v.Path, files{"b": "old"})
 		if exists(v.Path + "/" + stage) {
 			t.Error("the stage is left")
@@ -450,7 +450,7 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 		n.recordStage(v.Path)
 		startContainer(t, v.Path, "rw")
 		wantError(t, n.checkMount(New(n.cfg), v), "in use by a container on this host")
-		wantError(t, New(n.cfg).CheckHostPath(v.Path), "only a part of its files")
+		wantError(t, New(n.cfg).CheckHostPath(t.Context(), v.Path, false), "only a part of its files")
 		wantFiles(t, v.Path, halfMoved)
 	})
 }

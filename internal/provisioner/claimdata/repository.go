@@ -90,7 +90,7 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 		defer u.Mount.Close()
 	}
 
-	mounts, err := mountsIn(path)
+	mounts, err := s.mountsIn(path)
 	if err != nil {
 		return "", err
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
@@ -164,7 +165,7 @@ func (p *Plan) reportRetained(c *Change) {
 	}
 	s := p.session
 	s.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
-	if within(dir, volumeDir) {
+	if fspath.Within(dir, volumeDir) {
 		s.progress.Step(fmt.Sprintf(`Warning: until that data expires, containers see an empty directory %s in the volume and cannot remove it, `+
 			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run %q`,
 			treetar.TrashName, s.cfg.Command.Arg("disks", "wipe", c.entry.Name())))

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
@@ -114,7 +115,7 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	reserve, hasTrash := g.trashReserve(d)
 	if !hasTrash {
 		reserve = g.ownTrashReserve(d)
-		hasTrash = len(g.trashPaths(topOf(realPath(d.dir)))) > 0
+		hasTrash = len(g.trashPaths(topOf(fspath.Real(d.dir)))) > 0
 	}
 	if !hasTrash {
 		return 0
@@ -362,7 +363,7 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 		e.Pool = string(c.at.pool)
 	}
 	if c.successor != nil {
-		e.Path = realPath(c.at.pool.Path(c.Volume.dirName()))
+		e.Path = fspath.Real(c.at.pool.Path(c.Volume.dirName()))
 	}
 	if c.Action != Replace {
 		e.WasEmpty = true

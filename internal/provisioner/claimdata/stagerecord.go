@@ -40,19 +40,19 @@ type stagePlace struct {
 	Point string `json:"point,omitempty"`
 }
 
-func stagePlaceOf(top filesystem) stagePlace {
+func (g *Gate) stagePlaceOf(top filesystem) stagePlace {
 	if top.mount != nil {
 		return stagePlace{Path: top.mount.Name()}
 	}
-	point, _ := mountPointOf(top.dir) // With a wrong point, an obsolete record merely remains.
-	return stagePlace{Path: top.dir, Point: point}
+	// With a wrong point, an obsolete record merely remains.
+	return stagePlace{Path: top.dir, Point: g.mounts().PointOf(top.dir)}
 }
 
 // newStageRecord returns the record for a new stage in a filesystem. It is not saved yet.
 func (g *Gate) newStageRecord(top filesystem) *stageRecord {
 	id := treetar.NewStageID()
 	file := filepath.Join(g.cfg.Owner.StateDir, stageRecordPrefix+string(id)+stageRecordSuffix)
-	return &stageRecord{Version: stageRecordVersion, stagePlace: stagePlaceOf(top), id: id, file: file}
+	return &stageRecord{Version: stageRecordVersion, stagePlace: g.stagePlaceOf(top), id: id, file: file}
 }
 
 // save writes the record durably.

@@ -6,38 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/moby/sys/mountinfo"
-
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
-
-func TestSubmounts(t *testing.T) {
-	var mounts []*mountinfo.Info
-	for point, fsType := range map[string]string{
-		"/":                               "ext4",
-		"/tank":                           "zfs",
-		"/tank/films":                     "zfs",
-		"/tank/films/.zfs/snapshot/daily": "zfs",
-		"/tank/nas":                       "nfs4",
-		"/tank/cache":                     "tmpfs",
-		"/tank/auto":                      "autofs",
-		"/tank/auto/usb":                  "vfat",
-		"/tank/node/pods/1/volume":        "ext4",
-		"/tanker":                         "xfs",
-	} {
-		mounts = append(mounts, &mountinfo.Info{Mountpoint: point, FSType: fsType})
-	}
-	want := map[string]string{"/tank/films": "zfs", "/tank/nas": "nfs4"}
-	if diff := cmp.Diff(submounts(mounts, "/tank", []string{"/tank/node"}), want); diff != "" {
-		t.Errorf("-got +want:\n%s", diff)
-	}
-	if got := submounts(mounts, "/", nil); len(got) > 0 {
-		t.Errorf("a mount of the host's root directory waits for %v", got)
-	}
-}
 
 func TestMissingSubmount(t *testing.T) {
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
@@ -57,16 +30,16 @@ func TestMissingSubmount(t *testing.T) {
 			dir := n.path("media")
 			disktest.Mount(t, disk, dir+"/films", "ext4")
 			disktest.Mount(t, disk, dir+"/usb", "ext4")
-			testkit.Must(t, New(n.cfg).CheckHostData(dir))
+			testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), dir, true))
 
 			disktest.Unmount(t, dir+"/usb")
 			testkit.Must(t, os.Remove(dir+"/usb"))
 			gate := New(n.cfg)
-			testkit.Must(t, gate.CheckHostData(dir))
+			testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 
 			disktest.Unmount(t, dir+"/films")
 			for range 2 {
-				if err := gate.CheckHostData(dir); isMissingDisk(err) != test.waits {
+				if err := gate.CheckHostPath(t.Context(), dir, true); isMissingDisk(err) != test.waits {
 					t.Errorf("got %v, want to wait: %t", err, test.waits)
 				}
 			}
@@ -81,7 +54,7 @@ func TestMissingSubmount(t *testing.T) {
 			case !strings.Contains(string(got[0].Hint), "takeover "+dir+`"`):
 				t.Errorf("the hint %q does not have the command", got[0].Hint)
 			}
-			if records, err := gate.Mounts(); err != nil || len(records) > 0 {
+			if records, err := gate.Disks.Volumes(); err != nil || len(records) > 0 {
 				t.Errorf("a backup gets the records %v, %v", records, err)
 			}
 
@@ -89,7 +62,7 @@ func TestMissingSubmount(t *testing.T) {
 			if got := gate.Problems(allUsed); len(got) > 0 {
 				t.Errorf("after the repair: got %v", got)
 			}
-			testkit.Must(t, gate.CheckHostData(dir))
+			testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 		})
 	}
 }
@@ -102,11 +75,11 @@ func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
 	gate, dir := New(n.cfg), n.path("media")
 	disktest.Mount(t, disk, dir+"/films", "ext4")
 	disktest.Mount(t, disk, dir+"/tv/usb", "ext4")
-	testkit.Must(t, gate.CheckHostData(dir))
+	testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
 	disktest.Unmount(t, dir+"/films")
 	disktest.Unmount(t, dir+"/tv/usb")
 
-	missing, ok := errors.AsType[*MissingDiskError](gate.CheckHostData(dir))
+	missing, ok := errors.AsType[*presence.MissingDiskError](gate.CheckHostPath(t.Context(), dir, true))
 	if !ok {
 		t.Fatal("no disk is missing")
 	}

@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -282,7 +283,7 @@ func TestTrashErasesRestoredCopiesFirst(t *testing.T) {
 
 func TestErasureOfAPoolsTrashIsAnnounced(t *testing.T) {
 	large := files{"f": strings.Repeat("x", 2<<20)}
-	host := realPath(t.TempDir())
+	host := fspath.Real(t.TempDir())
 	smallDisk(t, host, "8m")
 	n := newTestNodeIn(t, host)
 	n.cfg.EvictionThreshold = func(int64) int64 { return 3 << 20 }

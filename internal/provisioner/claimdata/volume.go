@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // A Kind says what stores a volume.
@@ -92,6 +93,11 @@ type Volume struct {
 // ID identifies a claim or a host directory, and is a valid file name.
 func (v *Volume) ID() string {
 	return cmp.Or(string(v.ClaimUID), fmt.Sprintf("%.16x", sha256.Sum256([]byte(v.Claim))))
+}
+
+// Seen returns what Survey has seen of a volume, for a comparison with another backup.
+func (v *Volume) Seen() presence.Seen {
+	return presence.Seen{Filesystem: v.Filesystem, Created: v.Created, HasData: v.Bytes > 0}
 }
 
 // Omit excludes paths, relative to the top of a volume, from Survey and from all that reads the volume.
