@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
+	"time"
 )
 
 // ReaderRoot is the source of the root filesystem of Holdfast's own sandboxes. Their processes see all mounts
@@ -23,6 +25,7 @@ type Container struct {
 
 	cgroups string // the content of /proc/PID/cgroup
 	mounts  *mountTable
+	readAt  time.Time
 }
 
 // InCgroup reports whether the container is below a cgroup of that name, under either cgroup driver.
@@ -31,16 +34,15 @@ func (c Container) InCgroup(name string) bool {
 	return strings.Contains(c.cgroups, "/"+name+"/") || strings.Contains(c.cgroups, "/"+slice+"/")
 }
 
-// Writers returns the containers on this host that can write to the directory at path. They are
+// Writers returns those of some containers that can write to the directory at path. They are
 // found by their mounts, whichever claim, node or engine they belong to. except lists paths
 // relative to path: a container whose mounts are all within those paths is not returned.
 //
 // A mount of a parent directory counts only in a pod, because other sandboxed programs have many such
 // mounts. A mount of the host's whole root directory does not count, nor do the mounts that come with it.
 //
-// It has no timeout, because it reads the mounts of every container, which is slow on a busy host. It
-// touches no other volume.
-func (inv *Inventory) Writers(path string, except []string) ([]Container, error) {
+// It has no timeout, and touches no other volume.
+func (inv *Inventory) Writers(containers []Container, path string, except []string) ([]Container, error) {
 	v := inv.newView()
 	dir, err := v.locate(path, false)
 	if err != nil {
@@ -56,7 +58,7 @@ func (inv *Inventory) Writers(path string, except []string) ([]Container, error)
 	}
 	written := region{location{dir.Identity.Superblock, root}, except}
 	var writers []Container
-	for _, c := range Containers() {
+	for _, c := range containers {
 		if m := writableMount(written, c.mounts, own, c.Pod != ""); m != nil {
 			c.Point = m.point
 			writers = append(writers, c)
@@ -81,7 +83,16 @@ func (r region) contains(path string) bool {
 }
 
 // Containers returns the containers on this host with their present mounts, from one process of each mount namespace.
-func Containers() (found []Container) {
+func Containers() []Container { return new(ContainerCache).List() }
+
+// A ContainerCache serves a caller that lists the containers once for each of many volumes. The zero value is ready
+// for use, and is safe for concurrent use.
+type ContainerCache struct {
+	known sync.Map // of Container, by process and mount namespace
+}
+
+// List is [Containers], except that a container's mounts may be a second old. It finds each new container immediately.
+func (cache *ContainerCache) List() (found []Container) {
 	ownRoot, err := os.Stat("/")
 	if err != nil {
 		return nil
@@ -97,19 +108,32 @@ func Containers() (found []Container) {
 		if err != nil || os.SameFile(root, ownRoot) {
 			continue // the process has exited, or is no container
 		}
-		table, err := readMounts(process + "/mountinfo")
+		c, err := cache.read(process, namespace)
 		if err != nil {
 			continue
 		}
 		seen[namespace] = true
-		if top := table.byPoint["/"]; top != nil && top.source == ReaderRoot {
-			continue
+		if top := c.mounts.byPoint["/"]; top == nil || top.source != ReaderRoot {
+			found = append(found, c)
 		}
-
-		cgroups, _ := os.ReadFile(process + "/cgroup")
-		found = append(found, Container{PID: filepath.Base(process), Pod: podOfCgroup(string(cgroups)), cgroups: string(cgroups), mounts: table})
 	}
 	return found
+}
+
+// read returns the container of a process, which is named by its directory in /proc.
+func (cache *ContainerCache) read(process, namespace string) (Container, error) {
+	known, _ := cache.known.Load(process + namespace)
+	if c, ok := known.(Container); ok && time.Since(c.readAt) < maxTableAge {
+		return c, nil
+	}
+	table, err := readMounts(process + "/mountinfo")
+	if err != nil {
+		return Container{}, err
+	}
+	cgroups, _ := os.ReadFile(process + "/cgroup")
+	c := Container{PID: filepath.Base(process), Pod: podOfCgroup(string(cgroups)), cgroups: string(cgroups), mounts: table, readAt: time.Now()}
+	cache.known.Store(process+namespace, c)
+	return c, nil
 }
 
 // writableMount returns a mount of a container through which it can write to dir, or nil. own is the

@@ -37,8 +37,8 @@ type Backing struct {
 }
 
 // BackingOf returns the Backing of a path without symlinks.
-func BackingOf(dir string) (Backing, error) {
-	own, err := readMounts("/proc/self/mountinfo")
+func (inv *Inventory) BackingOf(dir string) (Backing, error) {
+	own, err := inv.mounts.get()
 	if err != nil {
 		return Backing{}, err
 	}

@@ -40,7 +40,7 @@ func (g *Gate) OutdatedMounts(mounts PodMounts) []health.Problem {
 			continue
 		}
 		dir, inode, isDir := b.present(g.mounts())
-		backing, err := diskprobe.BackingOf(dir)
+		backing, err := g.inventory.BackingOf(dir)
 		state := fmt.Sprint(dir, inode, backing, given)
 		if err != nil || !isDir || state == b.checked {
 			continue

@@ -49,6 +49,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -97,6 +98,7 @@ type Gate struct {
 	Disks *presence.Checker
 
 	cfg          Config
+	inventory    *diskprobe.Inventory // has the mount table
 	trashChanged notify.Signal
 
 	mu       sync.Mutex          // guards the field below
@@ -108,14 +110,14 @@ const serverTimeout = time.Minute
 
 // New returns a Gate. It touches no volume.
 func New(cfg Config) *Gate {
-	g := &Gate{cfg: cfg, trashChanged: notify.NewSignal(), findings: map[string]findings{}}
+	g := &Gate{cfg: cfg, inventory: diskprobe.New(), trashChanged: notify.NewSignal(), findings: map[string]findings{}}
 	g.Disks = presence.New(presence.Config{
 		Dir:     filepath.Join(cfg.Owner.StateDir, "mounts"),
 		RootDir: cfg.Owner.Root,
 		Managed: append(g.managedDirs(), cfg.Owner.Root),
 		Wait:    cfg.WaitForDisks,
 		HasData: g.hasData,
-	}, presence.NewProber(serverTimeout))
+	}, &presence.Prober{Timeout: serverTimeout, Mounts: g.inventory.Mounts})
 	return g
 }
 

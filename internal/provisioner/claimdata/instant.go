@@ -230,7 +230,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	if isDevice(at.path) {
 		return r, nil
 	}
-	writers, err := s.writers(at.path, v.omittedPaths)
+	writers, err := s.writersAmong(s.containers.List(), at.path, v.omittedPaths)
 	if err != nil {
 		return r, err
 	}

@@ -199,7 +199,11 @@ func (w writer) String() string {
 // writers returns the containers on this host that can write to dir. It omits a container that can
 // write only below the paths in except, which are relative to dir.
 func (g *Gate) writers(dir string, except []string) ([]writer, error) {
-	containers, err := diskprobe.New().Writers(dir, except)
+	return g.writersAmong(diskprobe.Containers(), dir, except)
+}
+
+func (g *Gate) writersAmong(all []diskprobe.Container, dir string, except []string) ([]writer, error) {
+	containers, err := g.inventory.Writers(all, dir, except)
 	if err != nil {
 		return nil, fmt.Errorf("find the users of %s: %w", dir, err)
 	}

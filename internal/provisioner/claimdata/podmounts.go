@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -63,7 +64,7 @@ func volumeMount(id string, m corev1.VolumeMount, all []corev1.VolumeMount) disk
 // checkWriters returns an error if a container writes the data of a volume to another directory than dir, which
 // a backup would read.
 func (s *Session) checkWriters(v *Volume, dir string) error {
-	backing, err := diskprobe.BackingOf(dir)
+	backing, err := s.inventory.BackingOf(dir)
 	if err != nil {
 		return err
 	}
@@ -75,13 +76,14 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 	parts := map[string]diskprobe.Backing{dir: backing}
 	for _, m := range s.Disks.Submounts(s.confine(v.Path)) {
 		if backing.MountPointOf(m.Point) != m.Point && !isExcluded(m.Point) {
-			if parts[m.Point], err = diskprobe.BackingOf(m.Point); err != nil {
+			if parts[m.Point], err = s.inventory.BackingOf(m.Point); err != nil {
 				return err
 			}
 		}
 	}
 
 	mounts := s.mounts()
+	containers := sync.OnceValue(s.containers.List)
 	var writers []diskprobe.Container
 	for name, given := range s.podMounts {
 		source := dir
@@ -108,7 +110,7 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 			}
 			return max(access, backing.Compare(c, m))
 		}
-		writers = append(writers, usersOf(s.containers(), given, compare, diskprobe.WritesOther)...)
+		writers = append(writers, usersOf(containers(), given, compare, diskprobe.WritesOther)...)
 	}
 
 	if pods := s.ownPods(writers); pods != "" {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -213,4 +215,27 @@ func TestConfinePod(t *testing.T) {
 			t.Errorf("%+v: got %s, read-only: %t", test, path, readOnly)
 		}
 	}
+}
+
+// A backup of many claims reads each mount table once, and must still notice all that changes meanwhile.
+func TestSessionReusesMountTables(t *testing.T) {
+	testenv.Need(t, "root", "pivot_root")
+	n := newTestNode(t)
+	v := n.hostPath("db", "srv/db", oldFiles())
+	s := n.open(SessionConfig{})
+	synctest.Test(t, func(t *testing.T) { // The tables do not age.
+		if first, second := s.mounts(), s.mounts(); first.All[0] != second.All[0] {
+			t.Error("an unchanged mount table was read again")
+		}
+		disktest.Tmpfs(t, n.path("disk"))
+		if got := s.mounts().PointOf(n.path("disk")); got != n.path("disk") {
+			t.Errorf("a new mount has the mount point %s", got)
+		}
+	})
+
+	s.containers.List()
+	startContainer(t, v.Path, "rw")
+	_, err := s.freezeRequest(v, place{path: v.Path})
+	testkit.Must(t, err)
+	n.wantStep("may change while it is read")
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"maps"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -76,8 +75,8 @@ type Session struct {
 	writableSince     FirstTimes           // see LinkHistory
 
 	podMounts PodMounts // see SetObjects
-	// containers returns the containers of the host, as of its first call after SetObjects.
-	containers func() []diskprobe.Container
+	// containers serves only the reads. A replacement of data never relies on mounts that it has read earlier.
+	containers *diskprobe.ContainerCache
 
 	volumes  []*Volume       // the volumes of all claims; see SetObjects
 	activity *atomic.Uint64  // counts the files and chunks that were copied
@@ -107,6 +106,7 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		output:   &fence{},
 		frozen:   map[string]bool{},
 
+		containers:    &diskprobe.ContainerCache{},
 		links:         loadOwnerLinks(g.cfg.LinksFile, cfg.RestoredLinks),
 		lastRead:      cfg.LinkHistory.LastRead,
 		writableSince: writableSince,
@@ -119,7 +119,6 @@ func (s *Session) SetObjects(objects ...Objects) {
 	s.volumes = nil
 	s.writableByObjects = nil
 	s.podMounts = PodMounts{}
-	s.containers = sync.OnceValue(diskprobe.Containers)
 	for _, o := range objects {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
