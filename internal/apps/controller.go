@@ -76,8 +76,6 @@ type Config struct {
 	Parser   *manifest.Parser
 	// ReservePorts receives, in each round, the ports of the host that the active revisions request.
 	ReservePorts func([]hostport.Reservation)
-	// CheckHostPath returns an error if the kubelet would not mount a hostPath volume now.
-	CheckHostPath func(ctx context.Context, path string) error
 	// Rescan returns once Update has received the present content of the sources.
 	Rescan func(context.Context) error
 

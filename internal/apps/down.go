@@ -136,7 +136,7 @@ func (c *Controller) confirmPaused(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.reviewDown()
 
-	start := datastate.Start{Gone: a.search.gone, MayBeEdited: a.MayBeEdited(c.facts(a))}
+	start := datastate.Start{Gone: a.search.gone, HasPods: a.search.wasDown, MayBeEdited: a.MayBeEdited(c.facts(a))}
 	for _, d := range a.objects {
 		if slices.Contains(a.StoppedWorkloads, d.Key) {
 			start.Stopped = append(start.Stopped, d)

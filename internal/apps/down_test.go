@@ -1,8 +1,6 @@
 package apps
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -67,7 +66,7 @@ func TestDownIsAStop(t *testing.T) {
 					n.try("edit", n.workload("db", tc.before...))
 				}
 				if tc.isDiskMissing {
-					n.cfg.CheckHostPath = func(context.Context, string) error { return errors.New("the disk is not mounted") }
+					n.checks.Data.MissingDisk = func(path string) *presence.MissingDiskError { return unmountedDisk(path, path) }
 				}
 				n.whileDown(tc.script)
 				if !n.holdsPods() {

@@ -298,10 +298,9 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 	log := slog.New(slog.DiscardHandler)
 	n.startAgent(Config{
 		Cluster: cluster, Checks: n.checks, Applier: holdApplier{n: n}, Parser: apikinds.NewParser(), Log: log,
-		Pins:          pinning.New(pinning.Config{Enabled: true, Kubelet: holdImages{n: n}, Pods: n.api.CoreV1(), Log: log}),
-		Metadata:      metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()),
-		CheckHostPath: func(context.Context, string) error { return nil },
-		StateDir:      n.dir, AppliedFile: n.dir + "/applied.json",
+		Pins:     pinning.New(pinning.Config{Enabled: true, Kubelet: holdImages{n: n}, Pods: n.api.CoreV1(), Log: log}),
+		Metadata: metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme()),
+		StateDir: n.dir, AppliedFile: n.dir + "/applied.json",
 		Report: func(held []manifest.Problem, _ []health.Problem) { n.held.Store(&held) },
 	})
 

@@ -142,7 +142,7 @@ func (c *Controller) enter(a *application, next runState, update func(*revision.
 func (c *Controller) confirm(ctx context.Context, a *application) {
 	c.searchStoppedData(ctx, a)
 	a.reviewDown()
-	start := datastate.Start{Workloads: a.objects, Gone: a.search.gone, MayBeEdited: a.MayBeEdited(c.facts(a))}
+	start := datastate.Start{Workloads: a.objects, Gone: a.search.gone, HasPods: a.search.wasDown, MayBeEdited: a.MayBeEdited(c.facts(a))}
 	a.missing = a.Data.Missing(start)
 	next := a.confirmedState()
 	switch next {

@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 var errKilled = errors.New("the agent was killed")
@@ -76,10 +77,6 @@ func (w *world) startAgent() {
 		Automatic:   w.automatic,
 		Log:         log,
 		Rescan:      func(context.Context) error { return nil },
-		CheckHostPath: func(_ context.Context, path string) error {
-			defer w.lock()()
-			return w.host.checkMounted(path)
-		},
 		Report: func(held []manifest.Problem, problems []health.Problem) {
 			defer w.lock()()
 			g.held = held
@@ -88,9 +85,9 @@ func (w *world) startAgent() {
 		},
 	})
 	if w.host != nil {
-		g.cfg.Checks.Data.UnmountedDisk = func(path string) (volume, point string) {
+		g.cfg.Checks.Data.MissingDisk = func(path string) *presence.MissingDiskError {
 			defer w.lock()()
-			return w.host.unmountedDisk(path)
+			return w.host.missingDisk(path)
 		}
 	}
 	g.store = simStore{g}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -25,6 +24,8 @@ type dataSearch struct {
 	// gone is the last result, if hasResult is set.
 	gone      []datastate.Gone
 	hasResult bool
+	// wasDown is set if the workloads had not run since "holdfast down" when the last attempt began.
+	wasDown bool
 	// running is nil between attempts. It is closed without a value if the attempt fails.
 	running chan []datastate.Gone
 	retryAt time.Time
@@ -54,14 +55,12 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 
 	result := make(chan []datastate.Gone, 1) // buffered, because an abandoned attempt has no receiver
 	s.running = result
-	name, table, objects, wasDown := a.name, a.Data, a.objects, len(a.DownWorkloads) > 0
+	s.wasDown = len(a.DownWorkloads) > 0
+	name, table := a.name, a.Data
 	c.running.Go(func() {
 		defer c.wake.Notify()
 		defer close(result)
 		if gone, err := c.cfg.Checks.Data.Gone(ctx, table); err == nil {
-			if wasDown { // After a stop, there are no pods for which the kubelet could report anything.
-				datacheck.MarkGuarded(ctx, gone, objects, c.cfg.CheckHostPath)
-			}
 			result <- gone
 		} else if ctx.Err() == nil {
 			c.cfg.Log.Warn("cannot check the data of a stopped application", "name", name, "err", err)

@@ -24,6 +24,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -94,22 +96,26 @@ func (h *storyHost) mount(dir string) {
 	h.unmounted.Delete(dir)
 }
 
-// checkMounted is [Config.CheckHostPath].
+// checkMounted is the kubelet's check of a hostPath.
 func (h *storyHost) checkMounted(path string) error {
-	if _, point := h.unmountedDisk(path); point != "" {
-		return fmt.Errorf("%s is not mounted", point)
+	if missing := h.missingDisk(path); missing != nil {
+		return fmt.Errorf("%s is not mounted", missing.Point)
 	}
 	return nil
 }
 
-// unmountedDisk is [datacheck.Checker.UnmountedDisk].
-func (h *storyHost) unmountedDisk(path string) (volume, point string) {
+// missingDisk is [datacheck.Checker.MissingDisk].
+func (h *storyHost) missingDisk(path string) *presence.MissingDiskError {
 	for dir := range h.unmounted {
-		if strings.HasPrefix(path+"/", dir+"/") {
-			return path, dir
+		if fspath.Within(path, dir) {
+			return unmountedDisk(path, dir)
 		}
 	}
-	return "", ""
+	return nil
+}
+
+func unmountedDisk(volume, point string) *presence.MissingDiskError {
+	return &presence.MissingDiskError{Record: presence.Record{Path: volume, Point: point}, State: presence.Unmounted, Waits: true}
 }
 
 // provision creates a claim, unless it exists, with a new, empty volume.

@@ -23,11 +23,3 @@ func (k *Kubelet) GuardData(policy succession.Policy, isHeld func(context.Contex
 	})
 	k.pods.syncer.SetGate(k.pods.gate)
 }
-
-// CheckHostPath returns the error with which the kubelet would refuse to mount a hostPath volume that has data.
-func (k *Kubelet) CheckHostPath(ctx context.Context, path string) error {
-	if k.env.CheckHostPath == nil {
-		return nil
-	}
-	return k.env.CheckHostPath(ctx, path, true)
-}

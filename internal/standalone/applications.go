@@ -53,22 +53,21 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		DryRunPod: api.DryRunPod,
 		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
-	checks.Data.UnmountedDisk = gate.Disks.UnmountedDisk
+	checks.Data.MissingDisk = gate.MissingDisk
 	return apps.New(apps.Config{
-		Cluster:       cluster,
-		Checks:        checks,
-		Applier:       s.objects,
-		Charts:        s.charts,
-		Pins:          s.pins,
-		Metadata:      client,
-		Parser:        parser,
-		ReservePorts:  s.ports.Reserve,
-		CheckHostPath: s.kubelet.CheckHostPath,
-		Rescan:        s.dir.Rescan,
-		StateDir:      s.env.in.Path("state"),
-		AppliedFile:   s.env.in.AppliedState(),
-		Automatic:     s.env.rollsBackAutomatically(),
-		Log:           s.env.logger("applications"),
+		Cluster:      cluster,
+		Checks:       checks,
+		Applier:      s.objects,
+		Charts:       s.charts,
+		Pins:         s.pins,
+		Metadata:     client,
+		Parser:       parser,
+		ReservePorts: s.ports.Reserve,
+		Rescan:       s.dir.Rescan,
+		StateDir:     s.env.in.Path("state"),
+		AppliedFile:  s.env.in.AppliedState(),
+		Automatic:    s.env.rollsBackAutomatically(),
+		Log:          s.env.logger("applications"),
 		Report: func(held []manifest.Problem, rollouts []health.Problem) {
 			s.setProblems("edits", held)
 			s.setRolloutProblems("rollouts", rollouts)

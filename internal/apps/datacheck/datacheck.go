@@ -53,6 +53,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // A Checker checks edits. It is safe for concurrent use.
@@ -62,8 +63,8 @@ type Checker struct {
 	ImageVolumes func(ctx context.Context, image string) ([]string, error)
 	// RootDir is the node's root directory.
 	RootDir string
-	// UnmountedDisk, if not nil, returns the volume that contains a path and its mount point, if its disk is not mounted.
-	UnmountedDisk func(path string) (volume, point string)
+	// MissingDisk, if not nil, returns the missing disk of a path whose data is not found, or nil.
+	MissingDisk func(path string) *presence.MissingDiskError
 
 	dirReads fscall.Tracker
 }

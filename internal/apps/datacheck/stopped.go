@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // A Stop finds out where workloads have data once they have stopped. It has read the API before that, because
@@ -77,38 +78,18 @@ func (c *Checker) Gone(ctx context.Context, table datastate.Table) ([]datastate.
 		if !volumes.isBound(l) {
 			gone = append(gone, datastate.Gone{Data: l, Erased: true})
 		} else if found := volumes.inspect(ctx, l); found.isEmpty() {
-			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir, Disk: volumes.unmountedDisk(l)})
+			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir, Disk: volumes.missingDisk(l)})
 		}
 	}
 	return gone, nil
 }
 
-// unmountedDisk returns the disk of a location, if that is not mounted.
-func (s *volumeView) unmountedDisk(l poddata.Location) (disk datastate.UnmountedDisk) {
-	if dir, ok := s.dirs.Resolve(l).HostPath(); ok && s.checker.UnmountedDisk != nil {
-		disk.Volume, disk.Point = s.checker.UnmountedDisk(dir)
+// missingDisk returns the missing disk of a location, or nil.
+func (s *volumeView) missingDisk(l poddata.Location) *presence.MissingDiskError {
+	if dir, ok := s.dirs.Resolve(l).HostPath(); ok && s.checker.MissingDisk != nil {
+		return s.checker.MissingDisk(dir)
 	}
-	return disk
-}
-
-// MarkGuarded sets [datastate.Gone.Guarded] for the data without which the kubelet would not start the existing pods of
-// some workloads: the directory of a claim, and a path that checkHostPath rejects. The workloads of a chart may not be
-// known yet, so the volume of an unmounted disk stands in for theirs.
-func MarkGuarded(ctx context.Context, gone []datastate.Gone, workloads []manifest.Document, checkHostPath func(context.Context, string) error) {
-	mounts := rollout.MountsOf(workloads...)
-	for i, g := range gone {
-		var volumes []string
-		for _, m := range mounts {
-			if m.Location == g.Data && m.Volume.HostPath != nil {
-				volumes = append(volumes, m.Volume.HostPath.Path)
-			}
-		}
-		_, _, isClaim := g.Data.Claim()
-		if len(volumes) == 0 && g.IsUnmounted() {
-			volumes = []string{g.Disk.Volume}
-		}
-		gone[i].Guarded = isClaim || slices.ContainsFunc(volumes, func(path string) bool { return checkHostPath(ctx, path) != nil })
-	}
+	return nil
 }
 
 // MovedWhileDown returns those of [History.Down] whose data an edit moves.
@@ -125,14 +106,11 @@ func (h History) MovedWhileDown(e rollout.Edit) []manifest.Key {
 
 // DescribeMissing returns the message and the remedy for the result of [datastate.Table.Missing].
 func (h History) DescribeMissing(missing []datastate.Gone) (message string, remedy shellword.Remedy) {
-	// An unmounted disk comes first, because no remedy may invite the owner to give its data up.
-	if i := slices.IndexFunc(missing, datastate.Gone.IsUnmounted); i >= 0 {
-		return missing[i].String(), shellword.Remedyf("mount the disk; if it is gone for good, accept the directory as it is with %q",
-			shellword.Command("holdfast disks takeover", missing[i].Disk.Volume))
-	}
-
 	var facts []string
 	for _, g := range missing {
+		if g.Disk != nil { // No remedy may invite the owner to give up data that is only out of reach.
+			return g.Disk.Cause(), g.Disk.Remedy()
+		}
 		facts = append(facts, g.String())
 	}
 	since := "since the stop, "

@@ -1,7 +1,6 @@
 package datacheck
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -96,24 +95,5 @@ func TestOnlyDataCanBeGone(t *testing.T) {
 	gone, err := n.checker.Gone(t.Context(), stoppedWith(recorded...))
 	if want := []datastate.Gone{{Data: data}}; err != nil || !cmp.Equal(gone, want) {
 		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
-	}
-}
-
-func TestUnmountedDiskIsGuardedWithoutWorkloads(t *testing.T) {
-	disk := datastate.UnmountedDisk{Volume: "/mnt/media", Point: "/mnt/media"}
-	for name, test := range map[string]struct {
-		disk    datastate.UnmountedDisk
-		verdict error
-		want    bool
-	}{
-		"the kubelet waits":         {disk, errors.New("not mounted"), true},
-		"the kubelet does not wait": {disk, nil, false},
-		"no disk is missing":        {datastate.UnmountedDisk{}, errors.New("not mounted"), false},
-	} {
-		gone := []datastate.Gone{{Data: "hostPath /mnt/media/films", Disk: test.disk}}
-		MarkGuarded(t.Context(), gone, nil, func(context.Context, string) error { return test.verdict })
-		if gone[0].Guarded != test.want {
-			t.Errorf("%s: got %t, want %t", name, gone[0].Guarded, test.want)
-		}
 	}
 }

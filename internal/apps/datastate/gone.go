@@ -2,11 +2,14 @@ package datastate
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // Gone is a watched location that no longer has its data.
@@ -14,23 +17,11 @@ type Gone struct {
 	Data poddata.Location
 	// Erased is set for a directory that is empty, or a claim that has been deleted. Otherwise the path does not exist.
 	Erased bool
-	// Guarded is set if the kubelet would start no pod without the data anyway, and report the true cause, as it does for
-	// a disk that is not mounted.
-	Guarded bool
-	// Disk is set if the data is on a disk that is not mounted.
-	Disk UnmountedDisk
+	// Disk is set if the data is only out of reach, because its disk is missing.
+	Disk *presence.MissingDiskError
 }
 
-// An UnmountedDisk is the disk that the node has last seen the directory Volume on, mounted at Point.
-type UnmountedDisk struct{ Volume, Point string }
-
-// IsUnmounted reports whether the data is only out of reach.
-func (g Gone) IsUnmounted() bool { return g.Disk != UnmountedDisk{} }
-
 func (g Gone) String() string {
-	if g.IsUnmounted() {
-		return fmt.Sprintf("the disk of %s is not mounted at %s", g.Data, g.Disk.Point)
-	}
 	if g.Erased {
 		return fmt.Sprint(g.Data, " has been emptied or deleted")
 	}
@@ -52,6 +43,23 @@ type Start struct {
 	Gone []Gone
 	// MayBeEdited is set if the files have a change that is not applied, or cannot be read.
 	MayBeEdited bool
+	// HasPods is set if the workloads have kept their pods, as they do through "holdfast down".
+	HasPods bool
+}
+
+// podsWaitFor reports whether the kubelet starts none of the existing pods without some data, and reports the cause
+// itself. It does so for the directory of a claim, and for the disk that is recorded for a pod's own volume. The
+// workloads of a chart may not be known yet, and are then assumed to mount the recorded volume.
+func (s Start) podsWaitFor(g Gone) bool {
+	var volumes []string
+	for _, m := range rollout.MountsOf(slices.Concat(s.Workloads, s.Stopped)...) {
+		if m.Location == g.Data && m.Volume.HostPath != nil {
+			volumes = append(volumes, path.Clean(m.Volume.HostPath.Path))
+		}
+	}
+	_, _, isClaim := g.Data.Claim()
+	isDiskAwaited := g.Disk != nil && g.Disk.Waits && (len(volumes) == 0 || slices.Contains(volumes, g.Disk.Dir()))
+	return s.HasPods && (isClaim || isDiskAwaited)
 }
 
 // Missing returns the data without which workloads must not start. To erase data is how owners start over, so that
@@ -60,7 +68,7 @@ func (t Table) Missing(s Start) []Gone {
 	deferred := mountedBy(s.Stopped...).Difference(mountedBy(s.Workloads...))
 	return slices.DeleteFunc(slices.Clone(s.Gone), func(g Gone) bool {
 		mayBeMoved := s.MayBeEdited || t[g.Data].State == Missed
-		return !t[g.Data].IsWatched() || deferred.Has(g.Data) || ((g.Erased || g.Guarded) && !mayBeMoved)
+		return !t[g.Data].IsWatched() || deferred.Has(g.Data) || ((g.Erased || s.podsWaitFor(g)) && !mayBeMoved)
 	})
 }
 
@@ -79,7 +87,7 @@ func (t Table) Start(s Start, now time.Time) Table {
 	for _, g := range s.Gone {
 		_, isOnHost := g.Data.HostPath()
 		user, isUsed := UserOf(s.Workloads, g.Data)
-		if isUsed && isOnHost && g.Erased && !g.Guarded && !g.IsUnmounted() && t[g.Data].IsWatched() {
+		if isUsed && isOnHost && g.Erased && g.Disk == nil && t[g.Data].IsWatched() {
 			t = t.after(warn{Warning{Workload: user, Since: now}}, []poddata.Location{g.Data})
 		}
 	}

@@ -186,18 +186,6 @@ type host struct {
 	hasBackup func(dir string) bool
 }
 
-// FileType counts a path whose disk is not mounted as a directory, so that its backup fails instead of passing it over.
-func (h host) FileType(path string) (fs.FileMode, bool) {
-	mode, exists := h.Host.FileType(path)
-	if exists {
-		return mode, true
-	}
-	if volume, _ := h.access.Gate.Disks.UnmountedDisk(path); volume != "" {
-		return fs.ModeDir, true
-	}
-	return 0, false
-}
-
 func (h host) IsOwn(dir string) bool { return h.access.IsOwnDirectory(dir) }
 
 func (h host) HasBackup(dir string) bool { return h.hasBackup != nil && h.hasBackup(dir) }

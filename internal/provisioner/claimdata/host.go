@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
 // Host describes the paths of this host. It touches no path on a file server, which might not respond.
@@ -14,16 +15,19 @@ type Host struct{ gate *Gate }
 // Host returns the host of the node.
 func (g *Gate) Host() Host { return Host{g} }
 
-// FileType returns the type bits of a file, and whether it exists. A path on a file server counts as a directory.
+// FileType returns the type bits of a file, and whether it exists. A path on a file server counts as a directory. So
+// does a path whose disk is not mounted, so that its backup fails instead of passing it over.
 func (h Host) FileType(path string) (fs.FileMode, bool) {
 	if h.isRemote(path) {
 		return fs.ModeDir, true
 	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return 0, false
+	if info, err := os.Stat(path); err == nil {
+		return info.Mode().Type(), true
 	}
-	return info.Mode().Type(), true
+	if missing := h.gate.Disks.MissingAt(path); missing != nil && missing.State == presence.Unmounted {
+		return fs.ModeDir, true
+	}
+	return 0, false
 }
 
 // MountPoint returns the mount point above a path, and whether that filesystem stores data across a reboot.

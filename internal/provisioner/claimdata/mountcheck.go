@@ -45,6 +45,16 @@ func (g *Gate) CheckHostPath(ctx context.Context, path string, isData bool) erro
 	return g.finishSwaps(path)
 }
 
+// MissingDisk returns the missing disk of a path whose data is not found, or nil. The data may also be in a swap that
+// was interrupted, which no pod is starting to complete, so MissingDisk completes that.
+func (g *Gate) MissingDisk(path string) *presence.MissingDiskError {
+	missing := g.Disks.MissingAt(path)
+	if missing == nil {
+		_ = g.finishSwaps(path) // If a swap remains, the data stays missing.
+	}
+	return missing
+}
+
 // afterDisk records which disks a Path is on, or that one of them is missing. It then runs check, unless the pod must
 // wait for the volume's own disk.
 func (g *Gate) afterDisk(ctx context.Context, v *Volume, check func() error) error {

@@ -86,12 +86,12 @@ func TestMissingDiskOfHostDirectory(t *testing.T) {
 			gate, dir := New(n.cfg), n.path("disk/photos")
 			disktest.Tmpfs(t, n.path("disk"))
 			testkit.Must(t, gate.CheckHostPath(t.Context(), dir, true))
-			if volume, _ := gate.Disks.UnmountedDisk(dir); volume != "" {
-				t.Errorf("the disk of %s counts as unmounted", volume)
+			if missing := gate.MissingDisk(dir); missing != nil {
+				t.Errorf("while the disk is mounted: got %v", missing)
 			}
 			disktest.Unmount(t, n.path("disk"))
-			if volume, point := gate.Disks.UnmountedDisk(dir + "/2026"); volume != dir || point != n.path("disk") {
-				t.Errorf("unmounted: got the volume %q at %q", volume, point)
+			if missing := gate.MissingDisk(dir + "/2026"); missing == nil || missing.Dir() != dir || missing.Waits != waits {
+				t.Errorf("got %v, want the volume %s, and to wait: %t", missing, dir, waits)
 			}
 
 			if err := gate.CheckHostPath(t.Context(), dir, true); isMissingDisk(err) != waits {

@@ -434,6 +434,15 @@ func TestUnfinishedSwapAndOtherUsers(t *testing.T) {
 			n.wantStageRecords(0)
 		})
 	}
+	t.Run("a stopped application finds its data again", func(t *testing.T) {
+		n := newTestNode(t)
+		v := n.hostPath("db", "srv/db", halfMoved)
+		n.recordStage(v.Path)
+		if missing := New(n.cfg).MissingDisk(v.Path + "/a"); missing != nil {
+			t.Error(missing)
+		}
+		wantFiles(t, v.Path, files{"a": "new"})
+	})
 	t.Run("an abandoned download is removed before a pod starts", func(t *testing.T) {
 		n := newTestNode(t)
 		v := n.hostPath("db", "srv/db", withStageMarker(files{"b": "old", stage + "new/a": "new"}))

@@ -88,5 +88,8 @@ func TestMissingSubmountsSpareOtherDirectories(t *testing.T) {
 		if got := missing.Spares(dir + "/" + part); got != want {
 			t.Errorf("%s is spared: got %t, want %t", part, got, want)
 		}
+		if got := gate.MissingDisk(dir + "/" + part); (got == nil) != want {
+			t.Errorf("the disk of %s: got %v, want it spared: %t", part, got, want)
+		}
 	}
 }

@@ -69,27 +69,23 @@ func (c *Checker) Missing(path string, withSubmounts bool) *MissingDiskError {
 	return c.missingSubmounts(path)
 }
 
-// UnmountedDisk returns the innermost recorded volume that contains path and whose disk is not mounted, and the mount
-// point of that disk. Both are empty if there is none.
-func (c *Checker) UnmountedDisk(path string) (dir, point string) {
+// MissingAt is Missing for a path anywhere inside a volume. The innermost volume that has a record decides.
+func (c *Checker) MissingAt(path string) *MissingDiskError {
 	volumes, _ := c.store.list(volume) // Without records, no disk is known to be missing.
 	submounts, _ := c.store.list(submount)
-	mounts, err := c.Mounts()
-	if err != nil {
-		return "", ""
-	}
-	now := Seen{Path: fspath.Real(path)}
-	now.Point = mounts.PointOf(now.Path)
-	for _, r := range slices.Concat(submounts, volumes) {
-		if !fspath.Within(path, r.Dir()) || !IsBare(r.Point, now) {
-			continue
-		}
-		isRemovedSubmount := r.kind() == submount && !exists(r.Point)
-		if !isRemovedSubmount && len(r.Dir()) > len(dir) {
-			dir, point = r.Dir(), r.Point
+	var dir string
+	for _, r := range slices.Concat(volumes, submounts) {
+		if fspath.Within(path, r.Dir()) && len(r.Dir()) > len(dir) {
+			dir = r.Dir()
 		}
 	}
-	return dir, point
+	if dir == "" {
+		return nil
+	}
+	if missing := c.Missing(dir, true); missing != nil && !missing.Spares(path) {
+		return missing
+	}
+	return nil
 }
 
 // HasChanged reports whether a disk was mounted, or the directory taken over, since a result of Missing or
