@@ -39,6 +39,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 )
 
+// The values of Config.ReadOnlyMany.
+const (
+	Writable = "writable"
+	ReadOnly = "read-only"
+)
+
 // Config configures a Node.
 type Config struct {
 	// Kubelet is upstream's configuration, defaulted and valid, as kubeletconfig.Load returns it.
@@ -76,11 +82,9 @@ type Config struct {
 	// ProviderConfig and ProviderBinDir locate the configuration and the binaries of image
 	// credential provider plugins. Set both or neither.
 	ProviderConfig, ProviderBinDir string
-	// StaticPodFiles is the value of --static-pod-files: AllFiles or FilesByExtension. Default: AllFiles, unless
-	// Holdfast 0.7.0 or older has set up the root directory.
+	// StaticPodFiles is the value of --static-pod-files: AllFiles, the default, or FilesByExtension.
 	StaticPodFiles string
-	// ReadOnlyMany is the value of --read-only-many: Writable or ReadOnly. Default: Writable, unless Holdfast 0.8.0
-	// or older has set up the root directory.
+	// ReadOnlyMany is the value of --read-only-many: Writable, the default, or ReadOnly.
 	ReadOnlyMany string
 	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
@@ -178,7 +182,7 @@ func (n *Node) kubeletConfig() (kubelet.Config, error) {
 		Metrics:           n.metrics,
 		Log:               n.log,
 	}
-	cfg.WritableReadOnlyMany = n.writesReadOnlyMany()
+	cfg.WritableReadOnlyMany = n.cfg.ReadOnlyMany != ReadOnly
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {
 		return cfg, err
 	}

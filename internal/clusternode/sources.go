@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
@@ -27,14 +26,10 @@ const (
 
 // otherNames returns the policy for the files of staticPodPath that do not end in .yaml, .yml or .json.
 func (c *Config) otherNames() manifestdir.OtherNames {
-	switch {
-	case c.StaticPodFiles == FilesByExtension:
+	if c.StaticPodFiles == FilesByExtension {
 		return manifestdir.IgnoreOtherNames
-	case c.StaticPodFiles == AllFiles, preflight.ReadsAllStaticPodFiles(c.Root):
-		return manifestdir.ReadOtherNames
-	default:
-		return manifestdir.ReportOtherNames
 	}
+	return manifestdir.ReadOtherNames
 }
 
 // staticPodRunner is the kubelet, as the static pod sources see it.

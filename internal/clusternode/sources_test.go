@@ -48,8 +48,8 @@ func (r fakeRunner) CheckURLManifest(d manifest.Document) []manifest.Problem {
 	return r.CheckManifest(d)
 }
 
-// newSourcesNode returns a node whose root directory has been locked once. mark is its earlier holdfast.json, or empty.
-func newSourcesNode(t *testing.T, mark string, files map[string]string) *Node {
+// newSourcesNode returns a node whose root directory has been locked once.
+func newSourcesNode(t *testing.T, files map[string]string) *Node {
 	t.Helper()
 	k := defaults.Default()
 	k.StaticPodPath, k.PodLogsDir = t.TempDir(), t.TempDir()
@@ -58,9 +58,6 @@ func newSourcesNode(t *testing.T, mark string, files map[string]string) *Node {
 	}
 	n := &Node{cfg: Config{Kubelet: &k, Root: t.TempDir(), Name: "n"}, log: slog.New(slog.DiscardHandler), metrics: prometheus.NewRegistry()}
 	testkit.Must(t, n.createDirs())
-	if mark != "" {
-		testkit.Must(t, os.WriteFile(filepath.Join(n.cfg.Root, "holdfast.json"), []byte(mark), 0o644))
-	}
 	release, err := preflight.LockRootDir(t.Context(), n.cfg.Root)
 	testkit.Must(t, err)
 	testkit.Must(t, release())
@@ -68,20 +65,16 @@ func newSourcesNode(t *testing.T, mark string, files map[string]string) *Node {
 }
 
 func TestStaticPodFiles(t *testing.T) {
-	const markOf070 = `{"version": 1}`
 	for name, test := range map[string]struct {
-		mark, flag string
-		want       []string
-		problems   int
+		flag string
+		want []string
 	}{
-		"a new node":                     {want: []string{"etcd", "proxy"}},
-		"a new node, by extension":       {flag: FilesByExtension, want: []string{"etcd"}},
-		"an upgraded node":               {mark: markOf070, want: []string{"etcd"}, problems: 1},
-		"an upgraded node, all":          {mark: markOf070, flag: AllFiles, want: []string{"etcd", "proxy"}},
-		"an upgraded node, by extension": {mark: markOf070, flag: FilesByExtension, want: []string{"etcd"}},
+		"the default":  {want: []string{"etcd", "proxy"}},
+		"all":          {flag: AllFiles, want: []string{"etcd", "proxy"}},
+		"by extension": {flag: FilesByExtension, want: []string{"etcd"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := newSourcesNode(t, test.mark, map[string]string{
+			n := newSourcesNode(t, map[string]string{
 				"etcd.yaml": podManifest("etcd", ""), "proxy.manifest": podManifest("proxy", ""), "old.yaml.bak": podManifest("old", ""),
 			})
 			n.cfg.StaticPodFiles = test.flag
@@ -91,8 +84,8 @@ func TestStaticPodFiles(t *testing.T) {
 			if diff := cmp.Diff(<-runner, test.want); diff != "" {
 				t.Errorf("pods (-got +want):\n%s", diff)
 			}
-			if got := n.manifests.State().Problems; len(got) != test.problems {
-				t.Errorf("got the problems %v, want %d", got, test.problems)
+			if got := n.manifests.State().Problems; len(got) > 0 {
+				t.Errorf("got the problems %v", got)
 			}
 		})
 	}
@@ -123,7 +116,7 @@ func TestRejectedManifestGetsEvent(t *testing.T) {
 		}
 	}
 
-	n := newSourcesNode(t, "", map[string]string{"web.yaml": podManifest("web", "serviceAccountName: web,")})
+	n := newSourcesNode(t, map[string]string{"web.yaml": podManifest("web", "serviceAccountName: web,")})
 	n.cfg.Kubelet.StaticPodURL = server.URL + "/pods"
 	testkit.Must(t, n.wireSources(make(fakeRunner, 10), client))
 	testkit.Run(t, n.events.Run)
@@ -137,7 +130,7 @@ func TestRejectedManifestGetsEvent(t *testing.T) {
 
 // A pod with an unknown field runs, but an edit that adds such a field does not replace it.
 func TestUnknownFields(t *testing.T) {
-	n := newSourcesNode(t, "", map[string]string{"web.yaml": podManifest("web", "colour: red,")})
+	n := newSourcesNode(t, map[string]string{"web.yaml": podManifest("web", "colour: red,")})
 	file := filepath.Join(n.cfg.Kubelet.StaticPodPath, "web.yaml")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		text, _ := os.ReadFile(file) // an empty response fails the comparison

@@ -70,7 +70,7 @@ func TestCheckStaticPods(t *testing.T) {
 	for name, test := range map[string]struct {
 		file, text string
 		uid        types.UID // of the running pod; by default, that of this version
-		isUpgraded bool
+		flag       string    // the value of --static-pod-files
 		unaffected []string
 		findings   []string
 	}{
@@ -101,7 +101,7 @@ func TestCheckStaticPods(t *testing.T) {
 		"a syntax error":         {file: "web.yaml", text: "{[\n", uid: uidOf134, findings: []string{stops + "no valid manifest", "a manifest would be rejected: web.yaml"}},
 		"a backup's name":        {file: "web.yaml.bak", text: web, findings: []string{stops + "its manifest web.yaml.bak has the name of a backup"}},
 		"a dated name":           {file: "web.yaml.2027", text: web, findings: []string{stops + "its manifest web.yaml.2027 has the name of a backup"}},
-		"an upgraded node":       {file: "web.manifest", text: web, isUpgraded: true, findings: []string{stops + "its manifest web.manifest does not end in"}},
+		"only by extension":      {file: "web.manifest", text: web, flag: FilesByExtension, findings: []string{stops + "its manifest web.manifest does not end in"}},
 		"a relative hostPath": {
 			file: "web.yaml", text: podManifest("web", "volumes: [{name: v, hostPath: {path: data}}], initContainers: [{name: i, image: i, volumeMounts: [{name: v, mountPath: /v}]}],"),
 			findings: []string{stops + "its manifest would be rejected"},
@@ -115,9 +115,7 @@ func TestCheckStaticPods(t *testing.T) {
 				test.uid = n.uid(test.text, staticpod.SourceFile, path)
 			}
 			n.run("web-n", test.uid)
-			if test.isUpgraded {
-				testkit.Must(t, os.WriteFile(filepath.Join(n.Root, "holdfast.json"), []byte(`{"version": 1}`), 0o644))
-			}
+			n.StaticPodFiles = test.flag
 			n.wantLines(test.unaffected, test.findings...)
 		})
 	}

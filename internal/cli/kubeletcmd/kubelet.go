@@ -64,10 +64,9 @@ Without --kubeconfig it runs only static pods.`,
 	cmd.SetGlobalNormalizationFunc(kubeletconfig.NormalizeName)
 	opts.AddTo(cmd.PersistentFlags())
 	opts.checkpoint.addTo(cmd.PersistentFlags())
-	cmd.PersistentFlags().StringVar(&opts.staticPodFiles, "static-pod-files", "", "which files of staticPodPath are read: all, except hidden files and backups; "+
-		"or by-extension, which is .yaml, .yml and .json (default all, unless Holdfast 0.7.0 or older has set up the node)")
-	cmd.PersistentFlags().StringVar(&opts.readOnlyMany, "read-only-many", "", "whether a ReadOnlyMany volume is writable, as upstream, or read-only "+
-		"(default writable, unless Holdfast 0.8.0 or older has set up the node)")
+	cmd.PersistentFlags().StringVar(&opts.staticPodFiles, "static-pod-files", clusternode.AllFiles, "which files of staticPodPath are read: all, except hidden files and backups; "+
+		"or by-extension, which is .yaml, .yml and .json")
+	cmd.PersistentFlags().StringVar(&opts.readOnlyMany, "read-only-many", clusternode.Writable, "whether a ReadOnlyMany volume is writable, as upstream, or read-only")
 	// cobra's own version flag is not used, because it needs text/template, which makes the linker retain
 	// every exported method of every type.
 	cmd.Flags().StringVar(&printVersion, "version", "", "print the version of Kubernetes; with =raw, in detail; with =holdfast, that of Holdfast")

@@ -38,24 +38,9 @@ const (
 // mark is the content of markFile.
 type mark struct {
 	Version int `json:"version"`
-	// AllStaticPodFiles is set in every new directory; see [ReadsAllStaticPodFiles].
-	AllStaticPodFiles bool `json:"allStaticPodFiles,omitempty"`
-	// WritableReadOnlyMany is set in every new directory; see [WritesReadOnlyMany].
+	// These flags are only written. Without them, Holdfast 0.11.0 would use other defaults after a downgrade.
+	AllStaticPodFiles    bool `json:"allStaticPodFiles,omitempty"`
 	WritableReadOnlyMany bool `json:"writableReadOnlyMany,omitempty"`
-}
-
-// newMark returns the mark of a directory that this release is the first to use.
-func newMark() mark {
-	return mark{Version: version, AllStaticPodFiles: true, WritableReadOnlyMany: true}
-}
-
-// markOf returns the mark that dir has or will get. It ignores errors, which CheckRootDir reports.
-func markOf(dir string) mark {
-	m, err := statefile.Load[mark](filepath.Join(dir, markFile), version)
-	if errors.Is(err, fs.ErrNotExist) {
-		return newMark()
-	}
-	return m
 }
 
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
@@ -103,7 +88,8 @@ func markRootDir(dir string) error {
 	if err != nil || marked {
 		return err
 	}
-	return statefile.SaveIndented(filepath.Join(dir, markFile), newMark(), 0o644)
+	m := mark{Version: version, AllStaticPodFiles: true, WritableReadOnlyMany: true}
+	return statefile.SaveIndented(filepath.Join(dir, markFile), m, 0o644)
 }
 
 // inspect validates dir and reports whether it has Holdfast's marker.
@@ -128,8 +114,7 @@ func inspect(dir string) (marked bool, err error) {
 func readMark(path string, data []byte) error {
 	_, err := statefile.Decode[mark](path, data, version)
 	if errors.Is(err, statefile.ErrDamaged) {
-		return fmt.Errorf(`%w: write {"version":%d} into it if Holdfast alone has used this directory, `+
-			"and pass --static-pod-files=all if a static pod's file does not end in .yaml, .yml or .json", err, version)
+		return fmt.Errorf(`%w: write {"version":%d} into it if Holdfast alone has used this directory`, err, version)
 	}
 	return err
 }

@@ -26,10 +26,11 @@ const stateOf080 = `{"version": 1, "formerFiles": {"Pod default/etcd": "etcd.yml
 func TestCopiesOfAManifest(t *testing.T) {
 	const restart, stop = "restart", "stop"
 	for name, test := range map[string]struct {
-		policy OtherNames
-		state  string
-		steps  []string // each lists the files of one pod as FILE=IMAGE, restarts the agent, or stops it until the next files are written
-		want   string   // empty if the pod is removed
+		policy       OtherNames
+		isStandalone bool
+		state        string
+		steps        []string // each lists the files of one pod as FILE=IMAGE, restarts the agent, or stops it until the next files are written
+		want         string   // empty if the pod is removed
 	}{
 		"the last, as upstream": {policy: ReadOtherNames, steps: []string{"etcd-old.yaml=old etcd.yaml=new"}, want: "etcd.yaml=new"},
 		"the extension first":   {policy: ReadOtherNames, steps: []string{"etcd.manifest=new etcd.manifest.x=old"}, want: "etcd.manifest=new"},
@@ -55,8 +56,8 @@ func TestCopiesOfAManifest(t *testing.T) {
 			policy: ReadOtherNames, want: "etcd.yaml=new",
 			steps: []string{"etcd.yaml=new etcd2.yaml=old", "etcd2.yaml=old", stop, "etcd.yaml=new etcd2.yaml=old"},
 		},
-		"only manifests are read": {policy: ReportOtherNames, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd.yaml=new"},
-		"not a cluster's node":    {policy: IgnoreOtherNames, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd-old.yaml=old"},
+		"only manifests are read": {policy: IgnoreOtherNames, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd.yaml=new"},
+		"not a cluster's node":    {isStandalone: true, steps: []string{"etcd-old.yaml=old", "etcd-old.yaml=old etcd.yaml=new"}, want: "etcd-old.yaml=old"},
 
 		"an upgrade with only the copy": {
 			policy: ReadOtherNames, state: stateOf080, steps: []string{"etcd.yaml.20270102=old", restart}, want: "etcd.yaml.20270102=old",
@@ -75,7 +76,7 @@ func TestCopiesOfAManifest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{
 				Dir: t.TempDir(), StateFile: filepath.Join(t.TempDir(), "state.json"), Settle: time.Nanosecond,
-				OtherNames: test.policy, PreferOriginals: test.policy != IgnoreOtherNames,
+				OtherNames: test.policy, PreferOriginals: !test.isStandalone,
 				Parser: manifest.New(), Log: slog.New(slog.DiscardHandler), Publish: func(context.Context, Set) {},
 			}
 			if test.state != "" {

@@ -16,8 +16,6 @@ type OtherNames int
 const (
 	// IgnoreOtherNames ignores such a file.
 	IgnoreOtherNames OtherNames = iota
-	// ReportOtherNames ignores it too, but reports a problem if it contains a pod.
-	ReportOtherNames
 	// ReadOtherNames reads it, unless nothing in it suggests a manifest.
 	ReadOtherNames
 )
@@ -48,17 +46,7 @@ func (s *scanner) reads(base string) bool {
 // reportName records a problem if a regular file contains a pod that it does not start because of its name, unless the
 // name is plainly that of a backup. The file does not count as invalid, and so retains no document.
 func (w *walk) reportName(name, path string) {
-	problem := manifest.Problem{File: name, Reason: manifest.ReasonRejected}
-	switch {
-	case w.otherNames == IgnoreOtherNames, manifest.IsManifest(name), backupName.MatchString(name):
-		return
-	case IsBackup(name):
-		problem.Message = "a file whose name ends in a number or a date counts as a backup, and starts no pod"
-		problem.Hint = "if it is a copy, move it out of the directory; otherwise add .yaml to the name"
-	case w.otherNames == ReportOtherNames:
-		problem.Message = "the file is ignored: this node was set up by Holdfast 0.7.0 or older, and reads only files that end in .yaml, .yml or .json"
-		problem.Hint = "if it is a copy or is disabled, move it out of the directory; to start its pod, add .yaml to the name or pass --static-pod-files=all"
-	default:
+	if w.otherNames == IgnoreOtherNames || !IsBackup(name) || backupName.MatchString(name) {
 		return
 	}
 
@@ -69,6 +57,11 @@ func (w *walk) reportName(name, path string) {
 	var outline Outline
 	outline.search(data)
 	if slices.Contains(outline.Kinds, "Pod") {
-		w.unread = append(w.unread, problem)
+		w.unread = append(w.unread, manifest.Problem{
+			File:    name,
+			Reason:  manifest.ReasonRejected,
+			Message: "a file whose name ends in a number or a date counts as a backup, and starts no pod",
+			Hint:    "if it is a copy, move it out of the directory; otherwise add .yaml to the name",
+		})
 	}
 }

@@ -35,11 +35,7 @@ func TestOtherNames(t *testing.T) {
 	})
 	for policy, want := range map[OtherNames][]string{
 		IgnoreOtherNames: {"a.yaml a", "ignored 4913", "ignored README", "ignored b.manifest", "ignored c", "ignored d.yaml.bak"},
-		ReportOtherNames: {
-			"a.yaml a", "wrong b.manifest Refused", "wrong c Refused",
-			"ignored 4913", "ignored README", "ignored b.manifest", "ignored c", "ignored d.yaml.bak",
-		},
-		ReadOtherNames: {"a.yaml a", "b.manifest b", "wrong c UnknownField", "ignored 4913", "ignored README", "ignored d.yaml.bak"},
+		ReadOtherNames:   {"a.yaml a", "b.manifest b", "wrong c UnknownField", "ignored 4913", "ignored README", "ignored d.yaml.bak"},
 	} {
 		set, _, err := Read(ReadConfig{Dir: dir, OtherNames: policy, Parser: manifest.New()})
 		testkit.Must(t, err)
@@ -59,7 +55,7 @@ func TestChangesOfOtherNames(t *testing.T) {
 	}{
 		"truncated":            {ReadOtherNames, "a.manifest", func(file string) error { return os.Truncate(file, 0) }, []string{"a.manifest a", "wrong a.manifest Syntax"}},
 		"renamed to a backup":  {ReadOtherNames, "a.manifest", rename("a.manifest.bak"), []string{"ignored a.manifest.bak"}},
-		"disabled by its name": {ReportOtherNames, "a.yaml", rename("a.yaml.off"), []string{"wrong a.yaml.off Refused", "ignored a.yaml.off"}},
+		"disabled by its name": {IgnoreOtherNames, "a.yaml", rename("a.yaml.off"), []string{"ignored a.yaml.off"}},
 		"a dangling symlink": {ReadOtherNames, "a.manifest", func(file string) error {
 			testkit.Must(t, os.Remove(file))
 			return os.Symlink("missing", file)
