@@ -66,8 +66,8 @@ type recordStore interface {
 type Config struct {
 	Cluster *rollout.Cluster
 	Checks  *preflight.Checker
-	// Applier and Charts receive the active revisions. The Controller must be their only source. Without
-	// Charts, a HelmChart is an object like any other.
+	// Applier and Charts receive the active revisions. The Controller must be their only source. Charts is
+	// nil only in tests that have no charts.
 	Applier objectApplier
 	Charts  *helmchart.Controller
 	Pins    *pinning.Pinner

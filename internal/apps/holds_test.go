@@ -288,12 +288,11 @@ func startHoldNode(t *testing.T, others ...string) *holdNode {
 		return []hostport.Conflict{{Request: requests[0], Process: "httpd"}}, nil
 	}}
 	n.checks = preflight.New(preflight.Config{
-		Instance:  &instance.Instance{Root: n.dir, Defaults: instance.DefaultsOf090},
+		Instance:  &instance.Instance{Root: n.dir},
 		Cluster:   cluster,
 		Disks:     holdImages{n: n},
 		DryRun:    n.dryRun,
 		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
-		OneWriter: func() bool { return true },
 	}, holdImages{n: n})
 	log := slog.New(slog.DiscardHandler)
 	n.startAgent(Config{

@@ -66,7 +66,6 @@ func (w *world) startAgent() {
 			Disks:     simFacts{w: w},
 			DryRun:    w.dryRun,
 			DryRunPod: admitPod,
-			OneWriter: func() bool { return true },
 		}, simFacts{w: w}),
 		Applier:     simApplier{g},
 		Pins:        pins,

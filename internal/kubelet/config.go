@@ -31,7 +31,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
@@ -61,8 +60,6 @@ type Config struct {
 	PressureTaints bool
 	// MemoryModel defines the eviction signal memory.available. The default is upstream's.
 	MemoryModel hoststats.MemoryModel
-	// WarnOfMemAvailable reports a problem while the kernel's estimate is below the threshold of that signal.
-	WarnOfMemAvailable bool
 	// ContainerLimits, if not nil, makes the Node's capacity, usage and evictions follow the limits of the container
 	// in which the kubelet runs, if there is one.
 	ContainerLimits func() container.Limits
@@ -143,8 +140,8 @@ type Config struct {
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error
-	// MissingDevices says what happens to a container whose hostPath is a missing device. Default: as upstream.
-	MissingDevices volumeplugin.DevicePolicy
+	// WaitForDevices makes a container wait while its hostPath is a missing device or socket; see volumeplugin.Config.
+	WaitForDevices bool
 	// ConfineHostPath, if not nil, prevents pods from writing to the host; see podvolumes.Host.
 	ConfineHostPath func(path string, ownData bool) (_ string, readOnly bool)
 	// AllowAPIReferences lets static pods refer to API objects.
@@ -156,8 +153,6 @@ type Config struct {
 	ImagePins bool
 	// CoverDeclaredVolumes keeps an image's VOLUME from hiding a part of a claim or a hostPath volume.
 	CoverDeclaredVolumes bool
-	// LenientSubPathExpr lets containers start with an empty variable in a subPathExpr, with a warning.
-	LenientSubPathExpr bool
 	// FingerprintKey, if not nil, makes containers record which values of ConfigMaps and Secrets they
 	// start with; see package configuse. NextStartProblems requires it.
 	FingerprintKey func() []byte

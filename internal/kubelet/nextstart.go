@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/nextstart"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -62,8 +61,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			}
 			return k.isMissing(ctx, path)
 		},
-		AwaitsDevices: k.env.MissingDevices == volumeplugin.AwaitDevices,
-		ProfileDir:    profileDir,
+		ProfileDir: profileDir,
 		ProfileMissing: func(name string) bool {
 			return k.isMissing(ctx, filepath.Join(profileDir, name))
 		},
@@ -71,8 +69,7 @@ func (k *Kubelet) NextStartProblems(ctx context.Context, checkHandler func(name 
 			status, _ := k.env.runtime.cache.Get(uid) // a failed inspection still returns the last known status
 			return status
 		},
-		FingerprintKey:     k.env.FingerprintKey,
-		LenientSubPathExpr: k.env.LenientSubPathExpr,
+		FingerprintKey: k.env.FingerprintKey,
 	}, pods)
 }
 

@@ -241,7 +241,6 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		CPUSets:              resources.cpus.CPUSets,
 		SeccompDefault:       e.SeccompDefault,
 		SeccompDir:           filepath.Join(e.Dir, "seccomp"),
-		LenientSubPathExpr:   e.LenientSubPathExpr,
 		HiddenPaths:          e.host().ThermalThrottle(),
 		ServiceHost:          e.ServiceHost,
 		ServicePort:          e.ServicePort,

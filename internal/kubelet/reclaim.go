@@ -10,7 +10,6 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
@@ -92,12 +91,6 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 	}
 	if analyzer.layers != nil {
 		evictionConfig.Layers = analyzer.layers
-	}
-	if e.WarnOfMemAvailable {
-		advisory := e.host()
-		advisory.MemoryModel = hoststats.KernelEstimate
-		advisory.Unswappable = machine.Unswappable
-		evictionConfig.Advisory = advisory
 	}
 	if evictionConfig.SingleNode {
 		evictionConfig.ExitedContainers = e.runtime.exitedContainers

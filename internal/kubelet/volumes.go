@@ -37,7 +37,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		CheckLocal:      e.CheckLocalVolume,
 		DiskRecords:     e.DiskRecords,
 		CheckHostPath:   e.CheckHostPath,
-		Devices:         e.MissingDevices,
+		WaitForDevices:  e.WaitForDevices,
 		Events:          e.events,
 		Log:             e.logger("volumeplugin"),
 	})

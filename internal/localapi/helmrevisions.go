@@ -30,7 +30,7 @@ func (s *Server) ConnectCharts(isManaged func(release types.NamespacedName) bool
 type helmRevisionsPlugin struct {
 	administrators
 
-	isManaged func(release types.NamespacedName) bool // nil on a node that installs no charts
+	isManaged func(release types.NamespacedName) bool // nil without [Server.ConnectCharts]
 }
 
 var (

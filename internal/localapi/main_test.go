@@ -64,6 +64,6 @@ func testConfig(dir string, log *slog.Logger) Config {
 	return Config{
 		DataDir: filepath.Join(dir, "etcd"), PKIDir: filepath.Join(dir, "pki"), RunDir: filepath.Join(dir, "run"),
 		Listen: []string{"127.0.0.1:0"}, NodeName: "node1", AdvertiseAddress: netip.MustParseAddr("192.0.2.1"), Log: log,
-		Preemption: true, ExtendedPodFields: true,
+		Preemption: true,
 	}
 }

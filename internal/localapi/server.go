@@ -92,8 +92,6 @@ type Config struct {
 	Security Security
 	// EnforcesPolicies is whether NetworkPolicies have an effect. Otherwise the server warns that they have none.
 	EnforcesPolicies bool
-	// ExtendedPodFields is the argument of [podgates.Set]. It applies to the whole process.
-	ExtendedPodFields bool
 	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
 	// Log receives messages for the operator. Required.
@@ -196,7 +194,7 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
-	if err := podgates.Set(cfg.ExtendedPodFields); err != nil {
+	if err := podgates.Set(); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
 

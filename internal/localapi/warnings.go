@@ -47,14 +47,14 @@ func (w warnings) Admit(ctx context.Context, a admission.Attributes, o admission
 		return nil // the registry reports it
 	}
 
-	var dropped []podgates.Field
+	var dropped []string
 	if pod, ok := obj.(*v1.Pod); ok && !metav1.HasAnnotation(pod.ObjectMeta, v1.MirrorPodAnnotationKey) {
 		dropped = podgates.Dropped(&pod.Spec, "spec")
 	} else if template, path := workload.Template(obj); template != nil {
 		dropped = podgates.Dropped(&template.Spec, path+".spec")
 	}
 	for _, field := range dropped {
-		warning.AddWarning(ctx, "", fmt.Sprintf("%s: %s; %s", field.Path, podgates.Message, field.Remedy))
+		warning.AddWarning(ctx, "", fmt.Sprintf("%s: %s; %s", field, podgates.Message, podgates.Remedy))
 	}
 	return nil
 }

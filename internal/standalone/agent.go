@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
+	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 
 // Run runs the node described by cfg, until ctx is done or `holdfast down` is requested. It returns nil
@@ -40,6 +41,9 @@ func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+	if err := upgrade.CheckCharts(in); err != nil {
+		return err
+	}
 
 	previous, _ := lastrun.Read(in.Root) // A new node has no record of a previous run.
 	lastrun.Begin(in.Root)

@@ -51,7 +51,6 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		Disks:     gate,
 		DryRun:    s.objects.DryRun,
 		DryRunPod: api.DryRunPod,
-		OneWriter: func() bool { return s.writers.Enforces() }, // s.writers is created later
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
 	checks.Data.MissingDisk = gate.MissingDisk
 	return apps.New(apps.Config{
@@ -66,7 +65,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		Rescan:       s.dir.Rescan,
 		StateDir:     s.env.in.Path("state"),
 		AppliedFile:  s.env.in.AppliedState(),
-		Automatic:    s.env.rollsBackAutomatically(),
+		Automatic:    s.env.cfg.RollsBackAutomatically(),
 		Log:          s.env.logger("applications"),
 		Report: func(held []manifest.Problem, rollouts []health.Problem) {
 			s.setProblems("edits", held)
@@ -95,9 +94,7 @@ func (s *sources) onImagesImported(refs []string, isUpdate bool) {
 	if isUpdate {
 		s.apps.OnImagesImported(refs)
 	}
-	if s.charts != nil {
-		s.charts.OnImagesImported()
-	}
+	s.charts.OnImagesImported()
 }
 
 // setRolloutProblems publishes problems that may have log lines. The lines may contain secrets, so they

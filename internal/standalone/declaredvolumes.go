@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,7 +9,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
+	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -55,5 +58,37 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 			"the files are in no backup, and are erased when the container restarts", volume.Container),
 		Hint: shellword.Remedyf("to retain them, copy %s elsewhere first, and then mount a claim with that copy at %s; if they are disposable, mount an emptyDir there",
 			volume.HostPath, dir),
+	}, true
+}
+
+// hiddenData returns a pod's VolumeHidden problem, or nil.
+func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
+	if pod.Spec.NodeName == "" {
+		return nil
+	}
+	s.kubelet.MeasureFiles(ctx, pod) // Just after the agent's start, the pod has no measurement yet.
+	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
+		if p, _ := declaredVolumeProblem(pod, volume); p.Code == health.VolumeHidden {
+			return &p
+		}
+	}
+	return nil
+}
+
+// hiddenVolumeProblem reports a VOLUME of an image that hides a part of a persistent volume. The node covers such a
+// VOLUME when it starts a container, but a container can outlive many upgrades.
+func hiddenVolumeProblem(pod *v1.Pod, c *v1.Container, volume ephemeral.DeclaredVolume) (health.Problem, bool) {
+	mount, _, ok := criconfig.PersistentParent(pod, c, volume.ContainerPath)
+	if !ok || volume.Hidden == "" {
+		return health.Problem{}, false
+	}
+	return health.Problem{
+		Code:     health.VolumeHidden,
+		Severity: health.Error,
+		Field:    volume.ContainerPath,
+		Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
+			"they are in no backup, and are erased when the container restarts", volume.Container, c.VolumeMounts[mount].Name),
+		Hint: shellword.Remedyf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
+			copycmd.Copy{From: volume.HostPath, As: volume.Hidden}.Command()),
 	}, true
 }

@@ -15,13 +15,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/layerstats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 	"github.com/holdfast-dev/holdfast/internal/standalone/hiddentrash"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
 )
@@ -30,7 +33,7 @@ import (
 type nodeKubelet struct {
 	*kubelet.Kubelet
 	endpoint *serving.Kubelet
-	paths    standardPaths
+	paths    *hostpaths.Paths
 }
 
 // newKubeletEndpoint binds the kubelet's ports and issues its serving certificate.
@@ -73,10 +76,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		PLEGThreshold:  env.cfg.RelistThreshold(),
 		PressureTaints: true,
 		ShutdownName:   env.in.ID,
-
-		ContainerLimits:    env.containerLimits(),
-		MemoryModel:        env.memoryModel(),
-		WarnOfMemAvailable: env.ignoresMemAvailableByDefault(),
+		MemoryModel:    hoststats.KernelEstimate,
 
 		Client:             client,
 		LeaseReaders:       api.Heartbeats().Lease,
@@ -88,7 +88,7 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 		CheckLocalVolume:   storage.checkMount,
 		DiskRecords:        storage.diskRecords,
 		CheckHostPath:      storage.gate.CheckHostPath,
-		MissingDevices:     env.devicePolicy(),
+		WaitForDevices:     true,
 		AdmitPorts:         admitPorts,
 		APIFailed:          api.store.isDamaged,
 		FingerprintKey:     sync.OnceValue(env.loadFingerprintKey),
@@ -103,6 +103,9 @@ func newKubelet(env *environment, api *apiServer, endpoint *serving.Kubelet, sto
 
 		Metrics: env.metrics,
 		Log:     env.log,
+	}
+	if env.cfg.FollowsContainerLimits() {
+		cfg.ContainerLimits = container.ReadLimits
 	}
 	if env.cfg.Disks.Confine {
 		cfg.ConfineHostPath = storage.gate.ConfinePod
@@ -159,12 +162,9 @@ func configureKubelet(cfg *kubelet.Config, env *environment, runtimeEndpoint str
 		return err
 	}
 	cfg.LocalImageFallback = true
-	cfg.ImagePins = env.pinsImages()
+	cfg.ImagePins = env.cfg.PinsImages()
 	cfg.CoverDeclaredVolumes = true
-	cfg.LenientSubPathExpr = !env.cfg.RejectsEmptySubPathVariables(env.in)
-	if env.hasControlPlaneLabel() {
-		cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
-	}
+	cfg.Node.Registration.Labels = map[string]string{"node-role.kubernetes.io/control-plane": "true"}
 	cfg.Node.MaxPods = int64(effective.MaxPods)
 	cfg.Node.PodsPerCore = int64(effective.PodsPerCore)
 	if env.externalRuntime() {

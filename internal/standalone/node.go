@@ -159,7 +159,6 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("restored images", n.loadRestoredImages)
 	}
 	n.sources.addReaders(&g)
-	g.Add("one writer", after(n.ready, n.sources.writers.Run))
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)
 	if n.notifier != nil {

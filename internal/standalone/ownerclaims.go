@@ -15,14 +15,12 @@ import (
 // definesClaim is a [localapi.ClaimDefinitions]. The documents decide, because a limited user can edit a claim's
 // labels and annotations. Helm's annotations count too, for a chart whose objects have not been read yet.
 func (s *sources) definesClaim(claim metav1.Object) (defines, known bool) {
-	docs, known := s.objects.Documents()
-	if s.charts != nil {
-		if s.charts.Manages(applier.ReleaseOf(claim)) {
-			return true, true
-		}
-		docs = slices.Concat(docs, s.charts.Objects())
+	if s.charts.Manages(applier.ReleaseOf(claim)) {
+		return true, true
 	}
 
+	docs, known := s.objects.Documents()
+	docs = slices.Concat(docs, s.charts.Objects())
 	return slices.ContainsFunc(docs, func(d manifest.Document) bool {
 		if d.Key.Namespace != claim.GetNamespace() {
 			return false

@@ -18,7 +18,7 @@ const imageUsersTimeout = 10 * time.Second
 // runtime is nil if it is external.
 func newPinner(env *environment, api *apiServer, runtime *privateRuntime, k *kubelet.Kubelet) *pinning.Pinner {
 	cfg := pinning.Config{
-		Enabled: env.pinsImages(),
+		Enabled: env.cfg.PinsImages(),
 		BuiltIn: []string{runtimehost.PauseImage, runtimehost.DemoImage},
 		Kubelet: k,
 		Pods:    api.admin.CoreV1(),

@@ -88,7 +88,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 	in := rules.Input{
 		Now:      time.Now(),
 		Objects:  &workloads.Objects{},
-		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.containerWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
+		Reported: slices.Concat(r.Problems, r.Warnings, n.hostWarnings(), n.changeProblems(ctx), n.metricsAPI.Problems()),
 		Ongoing:  n.monitor.Ongoing(),
 		Started:  r.Started,
 		Kubectl:  shellword.Command("holdfast kubectl"),

@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -69,17 +68,6 @@ func TestRebootProblems(t *testing.T) {
 			e := &environment{afterUnplannedReboot: test.unplanned, started: time.Now().Add(-test.uptime)}
 			expectCodes(t, e.rebootProblems(), test.want...)
 		})
-	}
-}
-
-func TestMemoryLimitWarnings(t *testing.T) {
-	expectCodes(t, memoryLimitWarnings("n", 1<<30, 2<<30))
-	expectCodes(t, memoryLimitWarnings("n", 1<<30, 1<<30))
-
-	warnings := memoryLimitWarnings("n", 2<<30, 1<<30)
-	expectCodes(t, warnings, health.ContainerLimitIgnored)
-	if want := "offers 2048 MiB of memory, but its container has a limit of 1024 MiB"; !strings.Contains(warnings[0].Message, want) {
-		t.Errorf("got %q, want %q in it", warnings[0].Message, want)
 	}
 }
 

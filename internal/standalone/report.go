@@ -31,7 +31,6 @@ func (e *environment) baseReport() control.Report {
 		ID:          e.in.ID,
 		PID:         os.Getpid(),
 		Version:     version.Version,
-		Defaults:    e.in.DefaultsRelease(),
 		Started:     e.started,
 		Kubeconfig:  e.in.Kubeconfig(),
 		ManifestDir: e.cfg.ManifestDir,

@@ -9,12 +9,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serving"
+	"github.com/holdfast-dev/holdfast/internal/standalone/upgrade"
 )
 
 // CheckRestart returns the errors with which an agent for cfg would fail to replace the running agent.
 // last is the running agent's saved configuration, and cfg must have its defaults. CheckRestart changes
 // nothing, so it cannot find every error of a start.
 func CheckRestart(ctx context.Context, in *instance.Instance, last, cfg nodeconfig.Config) error {
+	if err := upgrade.CheckCharts(in); err != nil {
+		return err
+	}
 	if last.APIPort == nil || last.KubeletPort == nil {
 		return nil // the first start is still in progress
 	}

@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"context"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
@@ -168,19 +168,10 @@ func imagesExcept(pods []*v1.Pod, archived []string) []string {
 	return images
 }
 
-// standardPaths provides the paths at which log collectors and plugins expect the kubelet's files.
-type standardPaths struct {
-	*hostpaths.Paths
-	// mayLackLogLinks is set if the directory of log links did not exist at the start. Containers that
-	// 0.1.0 or 0.2.0 started have no links to their logs.
-	mayLackLogLinks bool
-}
-
-// newStandardPaths connects the standard paths to the kubelet that cfg configures.
-func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
+// newStandardPaths connects the kubelet that cfg configures to the paths at which log collectors and plugins expect its files.
+func newStandardPaths(env *environment, cfg *kubelet.Config) *hostpaths.Paths {
 	cfg.LogLinks = env.in.Path("logs", "containers")
-	_, err := os.Stat(cfg.LogLinks)
-	paths := standardPaths{Paths: hostpaths.New(nodeconfig.HostPaths(env.in)), mayLackLogLinks: err != nil}
+	paths := hostpaths.New(nodeconfig.HostPaths(env.in))
 	if !ptr.Deref(env.cfg.StandardPaths, true) {
 		// An earlier configuration may have claimed the paths, which the user now wants left alone.
 		if err := paths.Release(); err != nil {
@@ -193,13 +184,14 @@ func newStandardPaths(env *environment, cfg *kubelet.Config) standardPaths {
 	return paths
 }
 
+// claimsLogPaths reports whether the node provides its containers' logs in /var/log. Only one node of a
+// host can, so by default the node in the default root directory does.
+func (e *environment) claimsLogPaths() bool {
+	return ptr.Deref(e.cfg.StandardPaths, e.in.Root == instance.DefaultRoot)
+}
+
 // provideLogs makes the logs available to collectors, once the kubelet is ready.
 func (n *node) provideLogs(ctx context.Context) error {
-	if n.kubelet.paths.mayLackLogLinks {
-		if err := n.kubelet.LinkExistingLogs(ctx); err != nil && ctx.Err() == nil {
-			n.log.Warn("cannot link the logs of existing containers", "err", err)
-		}
-	}
 	if !n.claimsLogPaths() {
 		return idle(ctx)
 	}

@@ -59,9 +59,7 @@ type sources struct {
 	objects    *applier.Applier
 	events     *manifestevents.Recorder
 	writers    *writers.Arbiter
-	// charts installs the releases that HelmChart documents describe. It is nil on a node that applies
-	// such documents to the API; see [exceptCharts].
-	charts *helmchart.Controller
+	charts     *helmchart.Controller
 
 	failedLogs  failedLogs
 	secretFiles secretfiles.Checker
@@ -89,7 +87,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 		Log:       env.logger("problemevents"),
 	})
 	parser := apikinds.NewParser()
-	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser, env.requiresSOPSMAC())
+	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser, env.cfg.Security.RequiresSOPSMAC())
 	s.secrets = secrets
 	s.objects, err = applier.New(applier.Config{
 		API:           api.AdminConfig(),
@@ -111,15 +109,11 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	check := inspect.DocumentCheck(func(d manifest.Document) []manifest.Problem {
 		return slices.Concat(k.CheckManifest(d), secrets.Check(d))
 	})
-	if applier.AcceptsGroup(env.in.AppliedState(), helmchart.Group) {
-		check = exceptCharts(check)
-	} else {
-		s.charts, err = s.newCharts(api, cluster, parser)
-		if err != nil {
-			return nil, err
-		}
-		api.ConnectCharts(s.charts.Manages)
+	s.charts, err = s.newCharts(api, cluster, parser)
+	if err != nil {
+		return nil, err
 	}
+	api.ConnectCharts(s.charts.Manages)
 	api.ConnectClaims(s.definesClaim)
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
@@ -173,7 +167,7 @@ func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *ma
 		StateFile:          s.env.in.Path("state", "releases.json"),
 		Cluster:            cluster,
 		Parser:             parser,
-		RepairRestrictions: s.env.rollsBackAutomatically(),
+		RepairRestrictions: s.env.cfg.RollsBackAutomatically(),
 		Log:                s.env.logger("charts"),
 		Report: func(problems []manifest.Problem, others []health.Problem) {
 			s.setProblems("charts", problems)
@@ -184,9 +178,7 @@ func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *ma
 
 // addReaders adds the components that read the sources.
 func (s *sources) addReaders(g *rungroup.Group) {
-	if s.charts != nil {
-		g.Add("charts", s.charts.Run)
-	}
+	g.Add("charts", s.charts.Run)
 	g.Add("applications", s.apps.Run)
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
 	if s.repository != nil {

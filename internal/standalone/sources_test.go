@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -73,16 +71,6 @@ func TestWarningOfGitOperation(t *testing.T) {
 		expectCodes(t, warnings, health.GitInProgress)
 		if !strings.Contains(string(warnings[0].Hint), remedy) {
 			t.Errorf("%s: got the hint %q, want %q in it", operation, warnings[0].Hint, remedy)
-		}
-	}
-}
-
-func TestExceptCharts(t *testing.T) {
-	check := exceptCharts(func(manifest.Document) []manifest.Problem { return []manifest.Problem{{}} })
-	for group, isChecked := range map[string]bool{helmchart.Group: false, "apps": true} {
-		problems := check(manifest.Document{Key: manifest.Key{Group: group}})
-		if got := len(problems) > 0; got != isChecked {
-			t.Errorf("%s: checked is %v, want %v", group, got, isChecked)
 		}
 	}
 }

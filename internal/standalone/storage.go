@@ -52,7 +52,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		RootDir:           owner.Root,
 		NewNode:           owner.New,
 		NoErase:           env.isFallback(),
-		EvictionThreshold: env.cfg.DiskEvictionThreshold(env.in),
+		EvictionThreshold: env.cfg.DiskEvictionThreshold,
 	})
 	if err != nil {
 		return nil, err

@@ -24,15 +24,11 @@ func (s *sources) connectWriters(api *apiServer) error {
 	cfg := writers.Config{
 		Client:       client,
 		Declarations: s.apps.Declarations,
-		StaticPods:   s.staticPods,
-		PodSecurity:  s.env.cfg.Security.PodSecurity,
 		WillPrune:    s.objects.WillPrune,
-		Enforced:     s.env.cfg.EnforcesOneWriter(s.env.in),
+		Releases:     s.charts,
+		Enforced:     s.env.cfg.EnforcesOneWriter(),
 		StateFile:    s.env.in.WritersState(),
 		Log:          s.env.logger("writers"),
-	}
-	if s.charts != nil {
-		cfg.Releases = s.charts
 	}
 	if s.writers, err = writers.New(cfg); err != nil {
 		return err
@@ -43,7 +39,7 @@ func (s *sources) connectWriters(api *apiServer) error {
 
 // writerWarnings reports the data that has two writers, or will have in a rollout.
 func (n *node) writerWarnings(ctx context.Context, objects *workloads.Objects, pods []*v1.Pod) []health.Problem {
-	warnings, err := n.sources.writers.Warnings(ctx, n.cfg.NodeName, objects, pods)
+	warnings, err := n.sources.writers.Warnings(ctx, objects, pods)
 	if err != nil {
 		n.logger("writers").Debug("cannot check all writers of data", "err", err)
 	}

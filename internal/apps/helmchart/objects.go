@@ -189,8 +189,7 @@ func (r *round) repair(ctx context.Context, op *operation, applied revision, key
 		if !slices.Contains(keys, key) {
 			continue
 		}
-		// Without automatic rollbacks, as on an upgraded node, the operator may have deleted a restricting
-		// object on purpose. See restricts.
+		// Without automatic rollbacks, the node leaves it to the operator whether a restricting object returns.
 		staysDeleted := restricts(key) && !r.cfg.RepairRestrictions
 		if storesData(key) || staysDeleted {
 			missing = append(missing, missingObject{key: key})
@@ -210,8 +209,8 @@ func storesData(key manifest.Key) bool {
 	return key.Group == "" && (key.Kind == "PersistentVolumeClaim" || key.Kind == "PersistentVolume")
 }
 
-// restricts reports whether an object can block running workloads. On an upgraded node, the operator may
-// have deleted the object for that reason.
+// restricts reports whether an object can block running workloads. The operator may have
+// deleted the object for that reason.
 func restricts(key manifest.Key) bool {
 	return key.Group == "admissionregistration.k8s.io" || slices.Contains([]string{"NetworkPolicy", "ResourceQuota", "LimitRange"}, key.Kind)
 }

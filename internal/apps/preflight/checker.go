@@ -26,8 +26,6 @@ type Config struct {
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
 	// DryRunPod returns a pod as the API would admit it from a controller's service account.
 	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
-	// OneWriter reports whether a workload waits while another runs the same program on its data.
-	OneWriter func() bool
 }
 
 // An Agent provides the facts that only the process of the node has. Its methods are called concurrently.
@@ -79,4 +77,4 @@ func New(cfg Config, agent Agent) *Checker {
 }
 
 // RestartsOnChange returns the node's default for [rollout.Edit.RestartOnChange].
-func (c *Checker) RestartsOnChange() bool { return c.Settings.RestartsOnChange(c.Instance) }
+func (c *Checker) RestartsOnChange() bool { return c.Settings.RestartsOnChange() }

@@ -19,7 +19,7 @@ import (
 // checkDataWaits holds an edit that would stop a serving pod, only for the new pod to wait for the data of another workload.
 func (r *run) checkDataWaits(ctx context.Context) error {
 	hasData := func(next *replacement) bool { return rollout.HasData([]manifest.Document{next.doc}) }
-	if !r.OneWriter() || !slices.ContainsFunc(r.interrupted, hasData) {
+	if !r.Settings.EnforcesOneWriter() || !slices.ContainsFunc(r.interrupted, hasData) {
 		return nil
 	}
 	dirs, err := r.Data.Directories(ctx, slices.Concat(r.Expected, r.After))

@@ -56,7 +56,7 @@ func TestEditThatWouldWaitForData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := servingNode(statefulSets(t, tc.before+" "+tc.serving+" "+tc.manual)...)
-			n.OneWriter = func() bool { return !tc.isOff }
+			n.Settings.OneWriter = new(!tc.isOff)
 			for _, d := range statefulSets(t, tc.waiting) {
 				n.serve(d)
 				waiting := v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason.DataInUse, Message: "it waits"}}

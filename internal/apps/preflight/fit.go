@@ -44,7 +44,7 @@ func (r *run) checkFit(ctx context.Context, objects binder.Objects, all []*repla
 }
 
 func (r *run) preview(objects binder.Objects) *binder.Preview {
-	return binder.NewPreview(objects, r.Settings.PreemptsPods(r.Instance))
+	return binder.NewPreview(objects, r.Settings.PreemptsPods())
 }
 
 func fitRemedy(reasons unschedulable.Reasons) shellword.Remedy {

@@ -59,12 +59,11 @@ func servingNode(docs ...manifest.Document) *testNode {
 	n := &testNode{node: &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}}
 	n.node.Status.Allocatable = v1.ResourceList{v1.ResourceCPU: resource.MustParse("2")}
 	n.Checker = New(Config{
-		Instance:  &instance.Instance{Root: "/nonexistent", Defaults: instance.DefaultsOf090},
+		Instance:  &instance.Instance{Root: "/nonexistent"},
 		Cluster:   withHolders(nil),
 		Disks:     testDisks{},
 		DryRun:    func(context.Context, []manifest.Edit) ([]applier.Rejection, error) { return nil, nil },
 		DryRunPod: func(context.Context, string, *v1.Pod) (*v1.Pod, error) { return nil, nil },
-		OneWriter: func() bool { return true },
 	}, &n.agent)
 	n.serve(docs...)
 	return n

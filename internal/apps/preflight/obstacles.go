@@ -75,8 +75,6 @@ func (r *run) nodeAfterEdit(ctx context.Context, workload manifest.Key) nextstar
 		ProfileMissing: func(name string) bool {
 			return r.Data.IsMissing(ctx, filepath.Join(r.seccompDir(), name)) && !r.mayInstallProfiles()
 		},
-		AwaitsDevices:      r.Settings.WaitsForDevices(r.Instance),
-		LenientSubPathExpr: !r.Settings.RejectsEmptySubPathVariables(r.Instance),
 	}
 	for _, node := range r.snapshot.Nodes() {
 		n.Handlers = node.Status.RuntimeHandlers

@@ -28,7 +28,7 @@ func TestReconfigure(t *testing.T) {
 	for name, tc := range map[string]struct {
 		workload, data            string
 		newImage, foreign, paused bool
-		upgraded                  bool
+		isOff                     bool
 		live                      func(*workload)
 		want                      string
 	}{
@@ -41,8 +41,8 @@ func TestReconfigure(t *testing.T) {
 		"a paused application":    {workload: mounts, foreign: true, paused: true, want: reported},
 		"reloads by itself":       {workload: annotate("metadata: {", "false"), want: nothing},
 		"says so in the template": {workload: annotate("template: {metadata: {", "false"), want: nothing},
-		"upgraded node":           {workload: mounts, upgraded: true, want: reported},
-		"asks for it":             {workload: annotate("metadata: {", "true"), upgraded: true, want: replaced},
+		"the setting is off":      {workload: mounts, isOff: true, want: reported},
+		"asks for it":             {workload: annotate("metadata: {", "true"), isOff: true, want: replaced},
 		"OnDelete":                {workload: mounts, live: func(w *workload) { w.manual = true }, want: reported},
 		"slow controller":         {workload: mounts, live: func(w *workload) { w.stale = true }, want: waiting},
 		"a pod raced the edit":    {workload: mounts, live: newPod, want: replaced},
@@ -56,7 +56,7 @@ func TestReconfigure(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := Edit{Before: parse(t, settings("greeting: hello")), After: parse(t, settings(cmp.Or(tc.data, "greeting: hi"))), RestartOnChange: !tc.upgraded}
+			e := Edit{Before: parse(t, settings("greeting: hello")), After: parse(t, settings(cmp.Or(tc.data, "greeting: hi"))), RestartOnChange: !tc.isOff}
 			before, after := parse(t, tc.workload), parse(t, tc.workload)
 			if tc.newImage {
 				after = parse(t, strings.Replace(tc.workload, `"app"`, `"app:2"`, 1))

@@ -47,22 +47,16 @@ type Releases interface {
 	Upcoming(ctx context.Context, release types.NamespacedName, key manifest.Key) (runtime.Object, error)
 }
 
-// Config configures an Arbiter. All fields but PodSecurity, Enforced and Releases are required.
+// Config configures an Arbiter. All fields but Enforced are required.
 type Config struct {
 	Client kubernetes.Interface
 	// Declarations returns nil until the applications have been read.
 	Declarations func() *Declarations
-	// StaticPods returns the pods in the owner's manifests.
-	StaticPods func() []*v1.Pod
-	// PodSecurity is the node's setting security.podSecurity.
-	PodSecurity string
 	// WillPrune is [applier.Applier.WillPrune].
 	WillPrune func(manifest.Key, *metav1.PartialObjectMetadata) (bool, error)
-	// Releases is nil on a node that installs no charts.
-	Releases Releases
-	// Enforced turns the one-writer rule on or off. If it is nil, the rule is on unless a workload would have
-	// waited when the node was upgraded.
-	Enforced  *bool
+	Releases  Releases
+	// Enforced turns the one-writer rule on.
+	Enforced  bool
 	StateFile string
 	Log       *slog.Logger
 }
@@ -80,14 +74,6 @@ func New(cfg Config) (*Arbiter, error) {
 		return nil, err
 	}
 	return &Arbiter{cfg: cfg, store: s}, nil
-}
-
-// Enforces reports whether the one-writer rule is on.
-func (a *Arbiter) Enforces() bool {
-	if a.cfg.Enforced != nil {
-		return *a.cfg.Enforced
-	}
-	return a.store.adoption().Adopted
 }
 
 // Directories implements [succession.Policy].

@@ -277,7 +277,7 @@ func TestSuccessorOverlaps(t *testing.T) {
 		"the workload shares":            {func(n *node, v []string) { n.write(database("db", rolling, sharing, v)) }, starts},
 		"the chart shares":               {func(n *node, v []string) { n.shareChart(); n.install(database("db", rolling, v)) }, waits},
 		"the chart's replicas share":     {func(n *node, v []string) { n.shareChart(); n.install(database("db", rolling, twice, v)) }, starts},
-		"the rule is off":                {func(n *node, v []string) { n.arbiter.cfg.Enforced = new(false); n.write(database("db", rolling, v)) }, starts},
+		"the rule is off":                {func(n *node, v []string) { n.arbiter.cfg.Enforced = false; n.write(database("db", rolling, v)) }, starts},
 		"it was created through the API": {func(n *node, v []string) { n.create(database("db", rolling, v)) }, starts},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -309,7 +309,7 @@ func TestDuringAnOutage(t *testing.T) {
 
 func TestReplacedPodIsAwaitedWithoutTheRule(t *testing.T) {
 	n := newNode(t)
-	n.arbiter.cfg.Enforced = new(false)
+	n.arbiter.cfg.Enforced = false
 	n.write(database("db", twice))
 	first, second := n.run("db-0"), n.run("db-1")
 
@@ -332,7 +332,7 @@ func (n *node) warnings() []health.Problem {
 		}
 		pods = append(pods, pod.Pod)
 	}
-	warnings, err := n.arbiter.Warnings(n.Context(), "node", live, pods)
+	warnings, err := n.arbiter.Warnings(n.Context(), live, pods)
 	testkit.Must(n, err)
 	return warnings
 }
@@ -363,79 +363,13 @@ func TestWarnings(t *testing.T) {
 		"the same through the API":     {func(n *node) { n.create(database("db", rolling)) }, 1},
 		"a rolling update that shares": {func(n *node) { n.create(database("db", rolling, sharing)) }, 0},
 		"a chart's rolling update":     {func(n *node) { n.install(database("db", rolling)) }, 0},
-		"the same without the rule":    {func(n *node) { n.install(database("db", rolling)); n.arbiter.cfg.Enforced = new(false) }, 1},
+		"the same without the rule":    {func(n *node) { n.install(database("db", rolling)); n.arbiter.cfg.Enforced = false }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
 			tc.prepare(n)
 			if got := n.warnings(); len(got) != tc.want {
 				t.Errorf("got %v, want %d warnings", got, tc.want)
-			}
-		})
-	}
-}
-
-// imitatedMirror returns a pod with the program of database, and with the owner of a mirror pod.
-func imitatedMirror(n *node) *v1.Pod {
-	pod, _ := parse(n.T, database("static"))[0].Pod()
-	pod.Namespace = "default"
-	pod.Name = "static"
-	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: "n", Controller: new(true)}}
-	return pod
-}
-
-func TestAdoption(t *testing.T) {
-	for name, tc := range map[string]struct {
-		prepare func(*node)
-		want    bool
-	}{
-		"one replica":                   {func(n *node) { n.write(database("db")) }, true},
-		"replicas that share":           {func(n *node) { n.write(database("db", twice, silenced)) }, true},
-		"replicas made through the API": {func(n *node) { n.create(database("db", twice)) }, true},
-		"replicas":                      {func(n *node) { n.write(database("db", twice)) }, false},
-		"replicas in a chart":           {func(n *node) { n.install(database("db", twice)) }, false},
-		"two workloads of a chart":      {func(n *node) { n.install(database("api")); n.install(database("worker")) }, true},
-		"replicas on NFS":               {func(n *node) { n.write(database("db", twice, onNFS)) }, true},
-		"scaled with kubectl":           {func(n *node) { n.write(database("db")); n.create(database("db", twice)) }, false},
-		"a copy made through the API":   {func(n *node) { n.write(database("db", onHost)); n.create(database("copy", onHost)) }, false},
-		"a copy whose pods are not admitted": {func(n *node) {
-			n.arbiter.cfg.PodSecurity = "baseline"
-			n.write(database("db", onHost))
-			n.create(database("copy", onHost))
-		}, true},
-		"a copy whose pod was admitted earlier": {func(n *node) {
-			n.arbiter.cfg.PodSecurity = "baseline"
-			n.write(database("db", onHost))
-			n.create(database("copy", onHost))
-			n.pod("copy-a")
-		}, false},
-		"a pod that was admitted earlier": {func(n *node) {
-			n.arbiter.cfg.PodSecurity = "baseline"
-			n.write(database("db", onHost))
-			n.pod("db-a")
-		}, true},
-		"replicas with the annotations of a chart": {func(n *node) { n.create(database("db", twice, exported)) }, true},
-		"replicas with the label of a file":        {func(n *node) { n.create(database("db", twice)); n.remove("db") }, true},
-		"a copy of a static pod": {func(n *node) {
-			n.create(database("db"))
-			n.static = []*v1.Pod{imitatedMirror(n)}
-		}, false},
-		"a copy of an imitated mirror pod": {func(n *node) { n.create(database("db")); n.put(imitatedMirror(n)) }, true},
-		"a stopped copy":                   {func(n *node) { n.write(database("db")); n.write(database("copy")); n.stop("copy") }, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := newNode(t)
-			n.arbiter.cfg.Enforced = nil
-			tc.prepare(n)
-			testkit.Must(t, n.arbiter.adopt(t.Context()))
-
-			n.start(n.arbiter.cfg)
-			warns := false
-			for _, w := range n.warnings() {
-				warns = warns || w.Field == "oneWriter"
-			}
-			if got := n.arbiter.Enforces(); got != tc.want || warns == tc.want {
-				t.Errorf("got %t and a warning: %t, want %t", got, warns, tc.want)
 			}
 		})
 	}

@@ -49,7 +49,6 @@
 //	decide.go         both rules, as a pure function; waits.go: their messages
 //	reservations.go   the state file
 //	inline.go         when an inline CSI volume counts in another namespace
-//	legacy.go         whether an upgraded node turns the one-writer rule on
 //	predict.go        the one-writer rule for manifests; warnings.go: for the pods that it has not stopped
 //
 // The package starts no goroutine.

@@ -83,7 +83,6 @@ type node struct {
 	arbiter  *Arbiter
 	client   *fake.Clientset
 	declared *Declarations
-	static   []*v1.Pod
 	pods     []*succession.Writer
 	// pruned are the names of the workloads that have left the files, and upcoming is what Helm is about to write.
 	pruned   []string
@@ -98,12 +97,11 @@ func newNode(t *testing.T) *node {
 	n.start(Config{
 		Client:       n.client,
 		Declarations: func() *Declarations { return n.declared },
-		StaticPods:   func() []*v1.Pod { return n.static },
 		WillPrune: func(key manifest.Key, _ *metav1.PartialObjectMetadata) (bool, error) {
 			return slices.Contains(n.pruned, key.Name), nil
 		},
 		Releases:  n,
-		Enforced:  new(true),
+		Enforced:  true,
 		StateFile: filepath.Join(t.TempDir(), "writers.json"),
 		Log:       slog.New(slog.DiscardHandler),
 	})

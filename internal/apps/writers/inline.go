@@ -44,3 +44,13 @@ func (r reader) reservable(ctx context.Context, key workload.Key, data []poddata
 	}
 	return slices.DeleteFunc(data, func(l poddata.Location) bool { return l.IsInlineCSI() && !slices.Contains(given, l) })
 }
+
+// isSupplied reports whether a workload is in the owner's files, or in the record of one of the owner's releases.
+// Unlike [workloadFacts.managed], it trusts no label or annotation.
+func (r reader) isSupplied(ctx context.Context, w workloadFacts) (bool, error) {
+	if w.declared != nil || !r.hasRecords(w) {
+		return w.declared != nil, nil
+	}
+	key, _ := keyOf(w.key)
+	return r.cfg.Releases.HasBoth(ctx, w.release, key, key)
+}

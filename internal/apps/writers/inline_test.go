@@ -85,7 +85,7 @@ func TestInlineVolumeOfAUserCausesNoConflictOrWarning(t *testing.T) {
 	for _, pod := range []*v1.Pod{own, other} {
 		pod.Status.ContainerStatuses = []v1.ContainerStatus{{State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}}
 	}
-	warnings, err := n.arbiter.Warnings(t.Context(), "node", &workloads.Objects{}, []*v1.Pod{own, other})
+	warnings, err := n.arbiter.Warnings(t.Context(), &workloads.Objects{}, []*v1.Pod{own, other})
 	testkit.Must(t, err)
 	for _, p := range warnings {
 		if p.Object.Namespace != otherSet.Namespace {

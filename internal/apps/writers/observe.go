@@ -37,7 +37,7 @@ func (a *Arbiter) observe(ctx context.Context, c succession.Candidate) (facts, e
 		pod:          podFacts{Writer: c.Writer},
 		dirs:         c.Directories,
 		reservations: a.store.reservations(),
-		oneWriter:    a.Enforces() && isLongRunning(c.Writer),
+		oneWriter:    a.cfg.Enforced && isLongRunning(c.Writer),
 		wasDenied:    c.WasDenied,
 	}
 	for _, other := range c.Others {
@@ -228,7 +228,7 @@ func (r reader) completeUndeclared(ctx context.Context, w *workloadFacts) (err e
 // hasRecords reports whether a workload names the release of a HelmChart, whose records the node can read.
 func (r reader) hasRecords(w workloadFacts) bool {
 	_, hasChart := r.declared.Releases[w.release]
-	return hasChart && r.cfg.Releases != nil
+	return hasChart
 }
 
 // inOneChart reports whether a chart has rendered two workloads together.
@@ -248,7 +248,7 @@ func (r reader) inOneChart(ctx context.Context, a, b workloadFacts) (bool, error
 
 // replaces reports whether an unfinished change of a release adds one workload and removes another.
 func (r reader) replaces(ctx context.Context, added, removed workloadFacts) (bool, error) {
-	if removed.release.Name == "" || r.cfg.Releases == nil {
+	if removed.release.Name == "" {
 		return false, nil
 	}
 	addedKey, _ := keyOf(added.key)
@@ -317,15 +317,14 @@ func withoutHash(template v1.PodTemplateSpec) *v1.PodTemplateSpec {
 	return clone
 }
 
-// preload spares the reader the requests for workloads. It returns the workloads in the API or in any application.
-func (r reader) preload(live *workloads.Objects) []workload.Key {
+// preload spares the reader the requests for workloads.
+func (r reader) preload(live *workloads.Objects) {
 	for key := range r.declared.Workloads {
 		r.objects[key] = nil // unless it is in live, it does not exist
 	}
 	for _, obj := range slices.Concat(asObjects(live.Deployments), asObjects(live.StatefulSets), asObjects(live.DaemonSets)) {
 		r.objects[podSetOf(obj).key] = obj
 	}
-	return sortedKeys(r.objects)
 }
 
 func sortedKeys[V any](m map[workload.Key]V) []workload.Key {

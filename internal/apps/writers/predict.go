@@ -93,7 +93,7 @@ func Predict(docs []manifest.Document) []health.Problem {
 
 // A prediction applies the one-writer rule to objects instead of pods.
 type prediction struct {
-	// workloads are those that do not declare sharing. A workload may be there in several versions.
+	// workloads are those that do not declare sharing.
 	workloads   []predictedWorkload
 	maxReplicas map[workload.Key]int32 // of autoscalers
 	claims      []*v1.PersistentVolumeClaim
@@ -128,14 +128,9 @@ func (p *prediction) add(obj runtime.Object) {
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		scales(obj.Namespace, obj.Spec.ScaleTargetRef.Kind, obj.Spec.ScaleTargetRef.Name, obj.Spec.MaxReplicas)
 	default:
-		p.addWorkload(obj, types.NamespacedName{})
-	}
-}
-
-// addWorkload records an object if it is a workload to which the rule applies. obj may be nil.
-func (p *prediction) addWorkload(obj runtime.Object, release types.NamespacedName) {
-	if !DeclaresSharing(obj) {
-		p.addPodSet(podSetOf(obj), release)
+		if !DeclaresSharing(obj) {
+			p.addPodSet(podSetOf(obj), types.NamespacedName{})
+		}
 	}
 }
 
@@ -157,19 +152,6 @@ func (p *prediction) locateClaims() {
 			}
 		}
 	}
-}
-
-// conflicts returns all reasons for which a pod would wait. A workload whose replicas would wait for each other is in
-// conflict with itself.
-func (p *prediction) conflicts() []Conflict {
-	var conflicts []Conflict
-	for i, s := range p.workloads {
-		conflicts = append(conflicts, p.copies(s, p.workloads[:i])...)
-		if exclusive, _ := p.dataOfReplicas(s); len(exclusive) > 0 {
-			conflicts = append(conflicts, Conflict{Workload: s.key, Other: s.key, Data: exclusive[0]})
-		}
-	}
-	return conflicts
 }
 
 // copies returns a conflict for each of the others that runs a program of s on the same data; see [facts.checkCopy].

@@ -43,7 +43,8 @@ func (all reservations) of(key workload.Key) sets.Set[poddata.Location] {
 // record is the content of the state file.
 type record struct {
 	Version int `json:"version"`
-	adoption
+	// Adopted is only preserved. Without it, Holdfast 0.11.0 could turn the one-writer rule off after a failed upgrade.
+	Adopted      bool         `json:"adopted,omitempty"`
 	Reservations reservations `json:"places,omitempty"`
 }
 
@@ -73,19 +74,6 @@ func (s *store) saveLocked() {
 	if err := statefile.Save(s.path, s.record); err != nil {
 		s.log.Warn("cannot save which workloads write which data", "err", err)
 	}
-}
-
-func (s *store) adoption() adoption {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.record.adoption
-}
-
-func (s *store) setAdoption(result adoption) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.record.adoption = result
-	s.saveLocked()
 }
 
 // reservations returns a copy of all reservations.

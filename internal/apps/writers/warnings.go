@@ -22,7 +22,7 @@ import (
 
 // Warnings reports the data that has two writers, or will have in a rollout, without a declaration of sharing.
 // live has the objects in the API, and pods are the node's. With an error, some warnings may be missing.
-func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Objects, pods []*v1.Pod) ([]health.Problem, error) {
+func (a *Arbiter) Warnings(ctx context.Context, live *workloads.Objects, pods []*v1.Pod) ([]health.Problem, error) {
 	r := a.newReader()
 	if r.declared == nil {
 		return nil, nil
@@ -31,15 +31,7 @@ func (a *Arbiter) Warnings(ctx context.Context, node string, live *workloads.Obj
 
 	running, errRunning := a.runningWarnings(ctx, r, pods)
 	rollouts, errRollouts := a.rolloutWarnings(ctx, r, live)
-	warnings := slices.Concat(running, rollouts, excessReplicas(live.StatefulSets))
-	if first := a.store.adoption().DeclinedFor; first != "" && a.cfg.Enforced == nil {
-		warnings = append(warnings, health.Problem{
-			Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Node(node), Field: "oneWriter",
-			Message: "the node lets two instances of a program start on the same data, because " + first + " did so when the node was upgraded",
-			Hint:    "add the annotation " + poddata.SharingAnnotation + `: "true" to each workload that can share its files, and then set oneWriter to true in the node's configuration; or set it to false`,
-		})
-	}
-	return warnings, errors.Join(errRunning, errRollouts)
+	return slices.Concat(running, rollouts, excessReplicas(live.StatefulSets)), errors.Join(errRunning, errRollouts)
 }
 
 // excessReplicas reports each StatefulSet that has claims for more than maxReplicas.
@@ -156,7 +148,7 @@ func (a *Arbiter) rolloutWarnings(ctx context.Context, r reader, live *workloads
 		if err != nil {
 			return warnings, err
 		}
-		if isPrevented := a.Enforces() && w.managed; isPrevented || w.allowsOverlap() {
+		if isPrevented := a.cfg.Enforced && w.managed; isPrevented || w.allowsOverlap() {
 			continue
 		}
 		warnings = append(warnings, health.Problem{

@@ -34,8 +34,8 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		fmt.Fprintf(w, "Node %s is not ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	}
 	if format == cli.Wide {
-		fmt.Fprintf(w, "Version      %s\nDefaults of  %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
-			r.Version, r.Defaults, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
+		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
+			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
 	err := printSections(w, rowWidth, []section{
 		{len(r.Applications) > 0, func(w io.Writer) error { return printApplications(w, appstatus.Summarize(r), format, now) }},

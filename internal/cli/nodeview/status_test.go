@@ -62,14 +62,12 @@ Node edge-1 is not running (root directory /srv/node).
 `},
 		"certificates": {format: cli.Wide, edit: func(r *control.Report) {
 			r.Pods, r.Problems, r.Components, r.Sources, r.Images = nil, nil, nil, nil, nil
-			r.Defaults = "0.9.0"
 			r.Certificates = []control.Certificate{
 				{Name: "ca", File: "/pki/ca.crt"}, {Name: "admin", File: "/pki/admin.crt", Expires: now.AddDate(1, 0, 0)},
 			}
 		}, want: `
 Node edge-1 is ready: process 4711, up 60m.
 Version      
-Defaults of  0.9.0
 Instance     
 Root dir     /var/lib/holdfast
 Manifests    

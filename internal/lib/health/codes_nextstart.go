@@ -6,6 +6,4 @@ const (
 	WouldNotRestart Code = "WouldNotRestart"
 	// ConfigOutdated means that a running pod [has not seen a change](../change/edits.md#changed-configmaps-and-secrets) of a ConfigMap or Secret.
 	ConfigOutdated Code = "ConfigOutdated"
-	// EmptySubPathVariable means that a container gets a parent directory, because a variable in its `subPathExpr` is empty and `strictSubPathExpr` is off.
-	EmptySubPathVariable Code = "EmptySubPathVariable"
 )

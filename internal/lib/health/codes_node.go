@@ -8,9 +8,6 @@ const (
 	// A certificate cannot be renewed or loaded.
 	CertificateInvalid Code = "CertificateInvalid"
 
-	// The node offers more memory than the limit of its container.
-	ContainerLimitIgnored Code = "ContainerLimitIgnored"
-
 	// Data, a key or backups are on no volume of the node's container, and are erased with it.
 	DataInContainer Code = "DataInContainer"
 

@@ -33,9 +33,6 @@ func ReadLimits() Limits {
 	return readLimits(os.DirFS("/sys"), own)
 }
 
-// ReadHardLimits returns only the hard limits of the cgroup at the top of the visible hierarchy.
-func ReadHardLimits() Limits { return hardLimits(os.DirFS("/sys"), "/") }
-
 // ownCgroup matches the line of /proc/self/cgroup for the memory controller: that of v1, which comes first, or v2.
 var ownCgroup = regexp.MustCompile(`(?m)^\d+:(?:memory)?:(/.*)$`)
 

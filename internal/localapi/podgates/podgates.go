@@ -21,32 +21,24 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
-// Set turns on the gates of the fields that Holdfast's kubelet implements. Unless extended is true, it omits
-// those that the setting extendedPodFields governs.
-func Set(extended bool) error {
+// Set turns on the gates of the fields that Holdfast's kubelet implements.
+func Set() error {
 	return utilfeature.DefaultMutableFeatureGate.SetFromMap(map[string]bool{
 		string(features.ContainerStopSignals):        true,
-		string(features.AtomicWriteVolumeUserFields): extended,
-		string(features.EmptyDirVolumeMode):          extended,
-		string(features.GRPCContainerProbeTLS):       extended,
-		string(features.H2CContainerProbe):           extended,
+		string(features.AtomicWriteVolumeUserFields): true,
+		string(features.EmptyDirVolumeMode):          true,
+		string(features.GRPCContainerProbeTLS):       true,
+		string(features.H2CContainerProbe):           true,
 	})
 }
 
-// extendedFields are the names of the fields that extendedPodFields governs.
-var extendedFields = []string{"defaultUser", "mode", "protocol", "user"}
-
-// A Field is a field that an object sets and the API drops.
-type Field struct {
-	Path   string // such as spec.template.spec.volumes[0].emptyDir.mode
-	Remedy shellword.Remedy
-}
-
-// Message says what happens to a [Field].
-const Message = "the API drops this field, so it has no effect"
+// Message and Remedy describe a field that the API drops.
+const (
+	Message = "the API drops this field, so it has no effect"
+	Remedy  = "remove it; Holdfast does not support it"
+)
 
 // Warnings returns a warning for each dropped field of a document. A Pod has none, because the kubelet reads a static
 // pod from its file.
@@ -57,13 +49,14 @@ func Warnings(d manifest.Document) []health.Problem {
 	}
 	var warnings []health.Problem
 	for _, field := range Dropped(&template.Spec, path+".spec") {
-		warnings = append(warnings, d.Warning(health.IneffectiveField, field.Path, Message, field.Remedy))
+		warnings = append(warnings, d.Warning(health.IneffectiveField, field, Message, Remedy))
 	}
 	return warnings
 }
 
-// Dropped returns the fields of spec that the API drops from a new object. path is the field path of spec.
-func Dropped(spec *v1.PodSpec, path string) []Field {
+// Dropped returns the paths of the fields that the API drops from the spec of a new object, such as
+// spec.containers[0].volumeMounts[1].bindMountOptions. path is the field path of spec.
+func Dropped(spec *v1.PodSpec, path string) []string {
 	var written core.PodTemplateSpec
 	if err := coreconversion.Convert_v1_PodSpec_To_core_PodSpec(spec, &written.Spec, nil); err != nil {
 		return nil // the API rejects such an object
@@ -87,8 +80,8 @@ func asMap(spec *core.PodSpec) map[string]any {
 }
 
 // missingFields returns the outermost fields that written has and stored does not.
-func missingFields(written, stored any, path string) []Field {
-	var missing []Field
+func missingFields(written, stored any, path string) []string {
+	var missing []string
 	switch written := written.(type) {
 	case map[string]any:
 		stored, _ := stored.(map[string]any)
@@ -96,7 +89,7 @@ func missingFields(written, stored any, path string) []Field {
 			if value, ok := stored[name]; ok {
 				missing = append(missing, missingFields(written[name], value, path+"."+name)...)
 			} else {
-				missing = append(missing, Field{Path: path + "." + name, Remedy: remedy(name)})
+				missing = append(missing, path+"."+name)
 			}
 		}
 	case []any:
@@ -106,11 +99,4 @@ func missingFields(written, stored any, path string) []Field {
 		}
 	}
 	return missing
-}
-
-func remedy(name string) shellword.Remedy {
-	if slices.Contains(extendedFields, name) {
-		return `set "extendedPodFields: true" in the node's configuration; that replaces the pods whose manifests have such a field, and runs such Jobs again`
-	}
-	return "remove it; Holdfast does not support it"
 }

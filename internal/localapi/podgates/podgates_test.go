@@ -1,8 +1,6 @@
 package podgates
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -29,28 +27,16 @@ spec:
       - {name: config, configMap: {defaultUser: 1000, items: [{key: a, user: 7}]}}
 `), &deployment))
 
-	for extended, want := range map[bool][]string{
-		true: {"containers[0].volumeMounts[1].bindMountOptions: remove"},
-		false: {
-			"containers[0].livenessProbe.httpGet.protocol: set",
-			"containers[0].readinessProbe.grpc.mode: set",
-			"containers[0].volumeMounts[1].bindMountOptions: remove",
-			"volumes[0].emptyDir.mode: set",
-			"volumes[1].configMap.defaultUser: set",
-			"volumes[1].configMap.items[0].user: set",
-		},
-	} {
-		testkit.Must(t, Set(extended))
-		before := deployment.DeepCopy()
-		var got []string
-		for _, w := range Warnings(manifest.Document{Object: &deployment}) {
-			got = append(got, fmt.Sprint(strings.TrimPrefix(w.Field, "spec.template.spec."), ": ", strings.Fields(string(w.Hint))[0]))
-		}
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("extended %t: warnings (-want +got):\n%s", extended, diff)
-		}
-		if diff := cmp.Diff(before, &deployment); diff != "" {
-			t.Errorf("extended %t: the document has changed:\n%s", extended, diff)
-		}
+	testkit.Must(t, Set())
+	before := deployment.DeepCopy()
+	var got []string
+	for _, w := range Warnings(manifest.Document{Object: &deployment}) {
+		got = append(got, w.Field)
+	}
+	if diff := cmp.Diff(got, []string{"spec.template.spec.containers[0].volumeMounts[1].bindMountOptions"}); diff != "" {
+		t.Errorf("warnings (-got +want):\n%s", diff)
+	}
+	if diff := cmp.Diff(before, &deployment); diff != "" {
+		t.Errorf("the document has changed:\n%s", diff)
 	}
 }

@@ -42,7 +42,6 @@ type Report struct {
 	ID          string           `json:"id"`
 	PID         int              `json:"pid,omitempty"` // 0 if the node is not running
 	Version     string           `json:"version,omitempty"`
-	Defaults    string           `json:"defaults,omitempty"` // the release whose defaults the node has
 	Started     time.Time        `json:"started,omitzero"`
 	Ready       bool             `json:"ready"`
 	Stopping    bool             `json:"stopping,omitempty"`

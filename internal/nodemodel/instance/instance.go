@@ -41,23 +41,18 @@ type Instance struct {
 	Subnet netip.Prefix // the pod subnet
 	// SubnetIPv6 is the second pod subnet of a dual-stack node, and otherwise the zero value.
 	SubnetIPv6 netip.Prefix
-	// Defaults is the generation of defaults that the instance was created with. An upgrade does not
-	// change it, so a stricter default never cuts off what already runs.
-	Defaults int
+	// Generation identifies the release that created the instance. It never changes, because it says who owns old
+	// volumes; see [Instance.MarksAllVolumes].
+	Generation int
 }
 
-// The generations of defaults, each named after the release that introduced it: DefaultsOf030 is that of 0.3.0.
-// Instances of 0.1.0 and 0.2.0 have 0. docs/reference/configuration.md lists the defaults of each.
-const (
-	DefaultsOf030  = 1
-	DefaultsOf040  = 2
-	DefaultsOf050  = 3
-	DefaultsOf060  = 4
-	DefaultsOf070  = 5
-	DefaultsOf080  = 6
-	DefaultsOf090  = 7
-	DefaultsOf0110 = 8 // new instances get this one
-)
+// currentGeneration is the generation of new instances. Holdfast 0.11.0 derives its defaults from the number, so a lower
+// one would make it less safe after a failed upgrade.
+const currentGeneration = 8
+
+// MarksAllVolumes reports whether the instance has written its ID to all of its pools and PersistentVolumes. One that
+// Holdfast 0.1.0 or 0.2.0 has created may also own those without an ID.
+func (in *Instance) MarksAllVolumes() bool { return in.Generation > 0 }
 
 // record is the content of instance.json.
 type record struct {
@@ -65,7 +60,7 @@ type record struct {
 	ID         string       `json:"id"`
 	Subnet     netip.Prefix `json:"subnet"`
 	SubnetIPv6 netip.Prefix `json:"subnetIPv6,omitzero"`
-	Defaults   int          `json:"defaults,omitempty"`
+	Generation int          `json:"defaults,omitempty"`
 }
 
 // Open returns the instance in the directory root. It returns ErrNone if there is none, and
@@ -93,7 +88,7 @@ func Open(root string) (*Instance, error) {
 	if r.ID == "" || !r.Subnet.IsValid() {
 		return nil, fmt.Errorf("%s is damaged: it lacks an id or a subnet (restore it from a backup)", path)
 	}
-	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet, SubnetIPv6: r.SubnetIPv6, Defaults: r.Defaults}, nil
+	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet, SubnetIPv6: r.SubnetIPv6, Generation: r.Generation}, nil
 }
 
 // OpenOrCreate is like Open, but creates the instance if there is none. pick chooses a new
@@ -112,7 +107,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 		return nil, fmt.Errorf("choose a subnet for the pods: %w", err)
 	}
 
-	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Defaults: DefaultsOf0110}
+	in = &Instance{Root: root, ID: newID(), Subnet: subnet, Generation: currentGeneration}
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("create the root directory: %w", err)
 	}
@@ -134,7 +129,7 @@ func (in *Instance) MoveIPv6(subnet netip.Prefix) (*Instance, error) {
 }
 
 func (in *Instance) write() error {
-	r := record{Version: formatVersion, ID: in.ID, Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, Defaults: in.Defaults}
+	r := record{Version: formatVersion, ID: in.ID, Subnet: in.Subnet, SubnetIPv6: in.SubnetIPv6, Generation: in.Generation}
 	return statefile.SaveIndented(in.Path(IdentityFile), r, 0o644)
 }
 

@@ -65,6 +65,31 @@ func TestMoveKeepsTheIdentity(t *testing.T) {
 	}
 }
 
+func TestGeneration(t *testing.T) {
+	in, err := instance.OpenOrCreate(t.TempDir(), pick)
+	if err != nil {
+		t.Fatal(err)
+	}
+	identity := in.Path(instance.IdentityFile)
+	if data, _ := os.ReadFile(identity); !strings.Contains(string(data), `"defaults": 8`) || !in.MarksAllVolumes() {
+		t.Errorf("a new instance has %s, and marks all volumes: %t", data, in.MarksAllVolumes())
+	}
+
+	if err := os.WriteFile(identity, []byte(`{"version": 1, "id": "ab12cd", "subnet": "10.85.7.0/24"}`), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	old, err := instance.OpenOrCreate(in.Root, pick)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := old.Move(netip.MustParsePrefix("10.85.8.0/24")); err != nil {
+		t.Fatal(err)
+	}
+	if again, err := instance.Open(in.Root); err != nil || again.MarksAllVolumes() {
+		t.Errorf("an instance without a generation: got %+v, %v", again, err)
+	}
+}
+
 func TestOpenRejects(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
 		"no JSON":        {"{", "is damaged"},

@@ -138,44 +138,27 @@ type Config struct {
 	// 10; 1 gives each pod its own. It applies to new pods, and cannot be set with an external runtime.
 	PodsPerShim *int `json:"podsPerShim,omitempty"`
 
-	// Preemption is whether a pending pod that does not fit displaces pods of lower priority. Default:
-	// true, but false on a node that was created before 0.3.0.
+	// Preemption is whether a pending pod that does not fit displaces pods of lower priority. Default true.
 	Preemption *bool `json:"preemption,omitempty"`
 
-	// AutomaticRollback is whether the node returns a file or release to its last good version when an
-	// edit fails and no data is at risk. Default: true, but false on a node that was created before 0.4.0.
+	// AutomaticRollback is whether the node returns an application to its last good revision when an
+	// edit fails and no data is at risk. Default true.
 	AutomaticRollback *bool `json:"automaticRollback,omitempty"`
 
 	// PinImages is whether the pods of an application run the digests that its tags resolved to at its
-	// rollout. Default: true, but false on a node that was created before 0.5.0.
+	// rollout. Default true.
 	PinImages *bool `json:"pinImages,omitempty"`
 
 	// RestartOnChange is whether an edit of a ConfigMap or Secret in the sources replaces the pods that use it.
-	// The default is true for a node that 0.6.0 or later has created.
+	// Default true.
 	RestartOnChange *bool `json:"restartOnChange,omitempty"`
 
-	// OneWriter is whether a server of an application waits while another pod runs the same program on its data. The
-	// default is true, but false on a node that had such pods when it was upgraded to 0.7.0.
+	// OneWriter is whether a server of an application waits while another pod runs the same program on its data.
+	// Default true.
 	OneWriter *bool `json:"oneWriter,omitempty"`
 
-	// ExtendedPodFields is whether the API stores httpGet.protocol, grpc.mode, emptyDir.mode and the users of a
-	// volume's files. The default is true for a node that 0.8.0 or later has created.
-	ExtendedPodFields *bool `json:"extendedPodFields,omitempty"`
-
-	// StrictSubPathExpr is whether a container is not created while a variable in its subPathExpr is empty, as
-	// upstream. The default is true for a node that 0.9.0 or later has created.
-	StrictSubPathExpr *bool `json:"strictSubPathExpr,omitempty"`
-
-	// WaitForDevices is whether a container waits while its hostPath is a missing device, even if the node has not
-	// seen that device. The default is true for a node that 0.11.0 or later has created.
-	WaitForDevices *bool `json:"waitForDevices,omitempty"`
-
-	// UseMemAvailable is whether the eviction signal memory.available is derived from the kernel's MemAvailable.
-	// The default is true for a node that 0.6.0 or later has created.
-	UseMemAvailable *bool `json:"useMemAvailable,omitempty"`
-
 	// FollowContainerLimits is whether a node in a container offers only the container's memory and CPU.
-	// Default: true, but false on a node that was created before 0.4.0.
+	// Default true.
 	FollowContainerLimits *bool `json:"followContainerLimits,omitempty"`
 
 	// StandardPaths is whether the node provides /var/log/pods, /var/log/containers and /var/lib/kubelet
@@ -188,6 +171,9 @@ type Config struct {
 	// it names. Set both or neither. Default: neither.
 	ImageCredentialProviderConfig string `json:"imageCredentialProviderConfig,omitempty"`
 	ImageCredentialProviderBinDir string `json:"imageCredentialProviderBinDir,omitempty"`
+
+	// Removed names the [RemovedSettings] that the configuration file still has.
+	Removed []string `json:"-"`
 
 	// Invocation is how the node was started. It is saved with the configuration, but is not a key of
 	// the file.

@@ -20,7 +20,7 @@ func (c Config) DiskSettings() (*settings.Settings, error) {
 
 // PoolNode returns the identity with which an instance owns its pools of directory volumes.
 func (Config) PoolNode(in *instance.Instance) dirpool.Node {
-	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.Defaults >= instance.DefaultsOf030}
+	return dirpool.Node{ID: in.ID, StateDir: in.DiskRecordsDir(), Root: in.Root, New: in.MarksAllVolumes()}
 }
 
 // Gate returns the [claimdata.Gate] that guards the data of an instance's claims.
@@ -38,7 +38,7 @@ func (c Config) Gate(in *instance.Instance) *claimdata.Gate {
 		SnapshotDir:       c.Snapshots.Path(in),
 		OtherNodes:        map[string]string{},
 		WaitForDisks:      ptr.Deref(c.Disks.WaitForMounts, true),
-		EvictionThreshold: c.DiskEvictionThreshold(in),
+		EvictionThreshold: c.DiskEvictionThreshold,
 	}
 	if c.Disks.Confine {
 		cfg.ConfineDir = in.Path("host-volumes")
@@ -61,13 +61,10 @@ func SavedGate(in *instance.Instance) (*claimdata.Gate, error) {
 	return last.Gate(in), nil
 }
 
-// DiskEvictionThreshold returns a function for the free bytes below which a filesystem of a given size may
-// be under disk pressure.
-func (c Config) DiskEvictionThreshold(in *instance.Instance) func(size int64) int64 {
-	return func(size int64) int64 {
-		effective := c.Kubelet.EvictionSettings
-		effective.EvictionHard = c.hardThresholds(in, hostSize{disk: size})
-		policy, _ := effective.policy() // Complete has rejected invalid settings.
-		return policy.DiskThreshold(size)
-	}
+// DiskEvictionThreshold returns the free bytes below which a filesystem of a given size may be under disk pressure.
+func (c Config) DiskEvictionThreshold(size int64) int64 {
+	effective := c.Kubelet.EvictionSettings
+	effective.EvictionHard = c.hardThresholds(hostSize{disk: size})
+	policy, _ := effective.policy() // Complete has rejected invalid settings.
+	return policy.DiskThreshold(size)
 }

@@ -24,7 +24,7 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 	c.PodLogsDir = in.Path("logs", "pods")
 	c.CgroupRoot = in.CgroupParent()
 	c.NodeLeaseDurationSeconds = int32(leaseDuration.Seconds())
-	c.EvictionHard = cfg.hardThresholds(in, hostSize{
+	c.EvictionHard = cfg.hardThresholds(hostSize{
 		disk:   smallestDisk(in.Root, in.KubeletDir(), in.Path("containerd")),
 		memory: hostMemory(),
 	})

@@ -5,10 +5,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // EvictionSettings are the fields of KubeletSettings that define when the node is under memory,
@@ -20,8 +18,8 @@ type EvictionSettings struct {
 	// EvictionHard are the thresholds below which a pod is evicted immediately. Default
 	// memory.available 100Mi, nodefs.available 10%, nodefs.inodesFree 5%, imagefs.available 15%,
 	// imagefs.inodesFree 5%. Setting it replaces all defaults; 0% and 100% disable a threshold.
-	// On a node created by 0.5.0 or later, the default percentages count at most 100Gi of a disk.
-	// With UseMemAvailable, the default for memory is at most 10% of the host's memory.
+	// The default percentages count at most 100Gi of a disk, and the default for memory is at most 10% of the
+	// host's memory.
 	EvictionHard map[string]string `json:"evictionHard,omitempty"`
 	// MergeDefaultEvictionSettings adds the default thresholds of the signals that EvictionHard
 	// omits. Default false.
@@ -60,7 +58,7 @@ func (e *EvictionSettings) settings() eviction.Settings {
 	}
 }
 
-// largeDisk is the size beyond which the default disk thresholds of a new node stop growing.
+// largeDisk is the size beyond which the default disk thresholds stop growing.
 const largeDisk = 100 << 30
 
 // smallMemory is the size below which the default memory threshold is a tenth of the host's memory. MemAvailable
@@ -70,14 +68,8 @@ const smallMemory = 1000 << 20
 // hostSize holds the sizes, in bytes, that the default thresholds depend on. 0 means unknown.
 type hostSize struct{ disk, memory int64 }
 
-// UsesMemAvailable reports whether an instance derives the signal memory.available from the kernel's estimate.
-// An upgraded node may run steadily below its threshold by that estimate, so it does not by default.
-func (c Config) UsesMemAvailable(in *instance.Instance) bool {
-	return ptr.Deref(c.UseMemAvailable, in.Defaults >= instance.DefaultsOf060)
-}
-
-// hardThresholds returns the effective hard thresholds of an instance on a host of that size.
-func (c Config) hardThresholds(in *instance.Instance, size hostSize) map[string]string {
+// hardThresholds returns the effective hard thresholds on a host of that size.
+func (c Config) hardThresholds(size hostSize) map[string]string {
 	hard := c.Kubelet.settings().EffectiveHard()
 	lowerDefault := func(signal, amount string) {
 		if _, configured := c.Kubelet.EvictionHard[signal]; !configured && hard[signal] != "" {
@@ -86,11 +78,11 @@ func (c Config) hardThresholds(in *instance.Instance, size hostSize) map[string]
 	}
 
 	// An external runtime may store its images on a smaller disk.
-	if in.Defaults >= instance.DefaultsOf050 && size.disk > largeDisk && c.ContainerRuntimeEndpoint == "" {
+	if size.disk > largeDisk && c.ContainerRuntimeEndpoint == "" {
 		lowerDefault("nodefs.available", "10Gi")
 		lowerDefault("imagefs.available", "15Gi")
 	}
-	if c.UsesMemAvailable(in) && size.memory > 0 && size.memory < smallMemory {
+	if size.memory > 0 && size.memory < smallMemory {
 		lowerDefault("memory.available", fmt.Sprintf("%dMi", size.memory/10>>20))
 	}
 	return hard

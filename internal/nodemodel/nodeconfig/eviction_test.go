@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 func TestEvictionSettings(t *testing.T) {
@@ -79,20 +78,17 @@ func TestEvictionSettingsValidated(t *testing.T) {
 
 func TestThresholdOfLargeDisk(t *testing.T) {
 	for name, test := range map[string]struct {
-		defaults   int
 		hard       map[string]string
 		size, want int64 // GiB
 	}{
-		"new node":      {instance.DefaultsOf050, nil, 1000, 15},
-		"small disk":    {instance.DefaultsOf050, nil, 20, 3},
-		"upgraded node": {instance.DefaultsOf040, nil, 1000, 150},
-		"configured":    {instance.DefaultsOf050, map[string]string{"nodefs.available": "10%"}, 1000, 100},
-		"none":          {instance.DefaultsOf050, map[string]string{}, 1000, 0},
+		"large disk": {nil, 1000, 15},
+		"small disk": {nil, 20, 3},
+		"configured": {map[string]string{"nodefs.available": "10%"}, 1000, 100},
+		"none":       {map[string]string{}, 1000, 0},
 	} {
 		var c Config
 		c.Kubelet.EvictionHard = test.hard
-		threshold := c.DiskEvictionThreshold(&instance.Instance{Defaults: test.defaults})
-		if got := threshold(test.size<<30) >> 30; got != test.want {
+		if got := c.DiskEvictionThreshold(test.size<<30) >> 30; got != test.want {
 			t.Errorf("%s: got %d GiB, want %d", name, got, test.want)
 		}
 	}
@@ -100,20 +96,17 @@ func TestThresholdOfLargeDisk(t *testing.T) {
 
 func TestThresholdOfSmallHost(t *testing.T) {
 	for name, test := range map[string]struct {
-		defaults int
-		config   Config
-		memory   int64 // MiB
-		want     string
+		config Config
+		memory int64 // MiB
+		want   string
 	}{
-		"small host":    {instance.DefaultsOf060, Config{}, 470, "47Mi"},
-		"large host":    {instance.DefaultsOf060, Config{}, 4000, "100Mi"},
-		"unknown size":  {instance.DefaultsOf060, Config{}, 0, "100Mi"},
-		"upgraded node": {instance.DefaultsOf050, Config{}, 470, "100Mi"},
-		"adopted":       {instance.DefaultsOf050, Config{UseMemAvailable: new(true)}, 470, "47Mi"},
-		"configured":    {instance.DefaultsOf060, withHardThresholds(map[string]string{"memory.available": "100Mi"}), 470, "100Mi"},
-		"none":          {instance.DefaultsOf060, withHardThresholds(map[string]string{}), 470, ""},
+		"small host":   {Config{}, 470, "47Mi"},
+		"large host":   {Config{}, 4000, "100Mi"},
+		"unknown size": {Config{}, 0, "100Mi"},
+		"configured":   {withHardThresholds(map[string]string{"memory.available": "100Mi"}), 470, "100Mi"},
+		"none":         {withHardThresholds(map[string]string{}), 470, ""},
 	} {
-		hard := test.config.hardThresholds(&instance.Instance{Defaults: test.defaults}, hostSize{memory: test.memory << 20})
+		hard := test.config.hardThresholds(hostSize{memory: test.memory << 20})
 		if got := hard["memory.available"]; got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}

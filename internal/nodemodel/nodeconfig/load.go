@@ -22,6 +22,7 @@ type configFile struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Config
+	RemovedSettings
 }
 
 // Reference implements [manifest.Documented].
@@ -59,9 +60,10 @@ func parse(data []byte) (Config, error) {
 	var file configFile
 	errDecode := yaml.UnmarshalStrict(text, &file)
 
-	_, problems := manifest.ReadConfidentialSettings[configFile]("", text)
+	positions, problems := manifest.ReadConfidentialSettings[configFile]("", text)
 	if errDecode == nil {
 		problems = slices.DeleteFunc(problems, tolerated)
+		problems = append(problems, file.problems(positions.Line)...)
 	}
 	var errs []error
 	for _, p := range problems {
@@ -80,6 +82,9 @@ func parse(data []byte) (Config, error) {
 		return Config{}, fmt.Errorf("apiVersion and kind: want %q and %q", APIVersion, Kind)
 	}
 	file.Disks.NoteEmptyKeys(text)
+	for _, s := range file.present() {
+		file.Removed = append(file.Removed, s.field)
+	}
 	return file.Config, nil
 }
 

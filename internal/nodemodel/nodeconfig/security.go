@@ -33,7 +33,7 @@ type Security struct {
 	// EncryptSecrets, and is read whenever it is needed. Default: none.
 	SOPSAgeKeyFile string `json:"sopsAgeKeyFile,omitempty"`
 	// SOPSRequireMAC is whether a file that was edited after its encryption is rejected; otherwise the node
-	// warns. Default: true, but false on a node that was created before 0.5.0.
+	// warns. Default true.
 	SOPSRequireMAC *bool `json:"sopsRequireMAC,omitempty"`
 
 	// Audit configures the audit log.

@@ -28,6 +28,9 @@ func (c Config) Warnings(file string) []health.Problem {
 		})
 	}
 
+	for _, field := range c.Removed {
+		warn(field, "the setting is no longer needed, because it is always on", "remove it")
+	}
 	sizes := c.sizes()
 	for _, field := range slices.Sorted(maps.Keys(sizes)) {
 		if suspicion := bytesize.Suspicion(sizes[field]); suspicion != "" {

@@ -80,7 +80,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 	if err != nil {
 		return control.Check{}, err
 	}
-	if err := podgates.Set(true); err != nil { // as on a new node
+	if err := podgates.Set(); err != nil {
 		return control.Check{}, err
 	}
 	parser := apikinds.NewParser()

@@ -86,7 +86,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	invalid, _ := checkApplicable(set.Documents, nil, true)
 	_, running := in.Running()
 	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
-	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: settings.RestartsOnChange(in)})
+	manifestdiff.NoteRestarts(changes, rollout.Edit{Before: applied, After: set.Documents, Others: others, RestartOnChange: settings.RestartsOnChange()})
 	if err := noteAdopted(ctx, in, changes, applied, report.Ready); err != nil {
 		return manifestdiff.Difference{}, err
 	}

@@ -33,7 +33,6 @@ func Offline(ctx context.Context, in *instance.Instance) (*control.Report, error
 		Node:        name,
 		RootDir:     in.Root,
 		ID:          in.ID,
-		Defaults:    in.DefaultsRelease(),
 		Kubeconfig:  in.Kubeconfig(),
 		ManifestDir: dir,
 		Sources:     append(offlineSources(in, dir, name, settings.ManifestRepository), offlineURL(in, settings.ManifestURL, name)...),

@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -42,10 +41,6 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		return nil, err
 	}
 	ports := portregistry.New(portregistry.Config{File: in.HostPortsState(), Client: client, Log: log})
-	arbiter, err := writers.New(writers.Config{Enforced: settings.EnforcesOneWriter(in), StateFile: in.WritersState(), Log: log})
-	if err != nil {
-		return nil, err
-	}
 	checks := preflight.Config{
 		Instance: in,
 		Settings: settings,
@@ -55,7 +50,6 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		DryRunPod: func(ctx context.Context, _ string, pod *v1.Pod) (*v1.Pod, error) {
 			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		},
-		OneWriter: arbiter.Enforces,
 	}
 	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
 	if err != nil {

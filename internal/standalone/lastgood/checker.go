@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/utils/ptr"
-
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -99,16 +97,12 @@ func (c *Checker) pendingProblems(next nodeconfig.Config) []health.Problem {
 		return nil
 	}
 	in := instance.Instance{Root: c.cfg.RootDir}
-	effect := "no container restarts"
-	if !ptr.Equal(c.cfg.ExtendedPodFields, next.ExtendedPodFields) {
-		effect = "if that turns extendedPodFields on, the workloads with a dropped field get new pods, and such Jobs run again"
-	}
 	return []health.Problem{{
 		Code:     health.SettingsPending,
 		Severity: health.Warning,
 		File:     next.Invocation.ConfigFile(),
 		Message:  "an edit of the settings awaits a restart; the node still runs with " + strings.Join(changes, "; "),
-		Hint:     shellword.Remedyf("run %q; %s", in.RestartCommand(), effect),
+		Hint:     shellword.Remedyf("run %q; no container restarts", in.RestartCommand()),
 	}}
 }
 

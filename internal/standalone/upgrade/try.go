@@ -1,12 +1,14 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig/upflags"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
@@ -20,6 +22,12 @@ func Try(ctx context.Context, unit systemdunit.Unit) error {
 	cfg, err := nextSettings(ctx, unit)
 	if err != nil {
 		return fmt.Errorf("the settings of %s: %w", unit, err)
+	}
+	// Without a readable node there is nothing to check, and the start reports a damaged one.
+	if in, err := instance.Open(cmp.Or(cfg.RootDir, DefaultState.read("root"))); err == nil {
+		if err := CheckCharts(in); err != nil {
+			return err
+		}
 	}
 	if cfg.ContainerRuntimeEndpoint != "" {
 		return nil

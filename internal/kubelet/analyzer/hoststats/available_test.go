@@ -67,7 +67,7 @@ func TestMemoryModels(t *testing.T) {
 		"MemTotal": 4000 << 20, "MemAvailable": 550 << 20, "AnonPages": 3000 << 20, "Shmem": 100 << 20,
 		"Cached": 650 << 20, "Active(file)": 500 << 20, "Inactive(file)": 50 << 20,
 	}
-	for model, want := range map[MemoryModel]uint64{Upstream: 400, WithoutCache: 900, KernelEstimate: 550} {
+	for model, want := range map[MemoryModel]uint64{Upstream: 400, KernelEstimate: 550} {
 		h := fakeHost(t, nil)
 		h.MemoryModel = model
 		memory := h.memoryOf(meminfo)

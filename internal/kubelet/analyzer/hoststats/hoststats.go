@@ -33,9 +33,6 @@ type MemoryModel int
 const (
 	// Upstream counts as available all but anonymous memory, shared memory and the active page cache.
 	Upstream MemoryModel = iota
-	// WithoutCache is like Upstream, but counts the active page cache as available too. It never reports less
-	// than the releases before 0.6.0 did.
-	WithoutCache
 	// KernelEstimate counts as available what processes can still allocate, according to the kernel.
 	KernelEstimate
 )
@@ -136,9 +133,6 @@ func (h *Host) memoryOf(meminfo map[string]int64) *stats.MemoryStats {
 	anon := meminfo["AnonPages"]
 	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
 	workingSet := max(usage-meminfo["Inactive(file)"], 0)
-	if h.MemoryModel != Upstream {
-		workingSet = max(workingSet-meminfo["Active(file)"], 0)
-	}
 	total := max(meminfo["MemTotal"]-meminfo["Hugetlb"], 0)
 	available := max(total-workingSet, 0)
 	if _, known := meminfo["MemAvailable"]; known && h.MemoryModel == KernelEstimate {

@@ -59,7 +59,7 @@ func (h *Host) limitMemory(host *stats.MemoryStats) (*stats.MemoryStats, error) 
 		return nil, fmt.Errorf("read the memory usage of the node's container: %w", err)
 	}
 
-	if h.MemoryModel != Upstream {
+	if h.MemoryModel == KernelEstimate {
 		// A cgroup has no MemAvailable. As on the host, its page cache counts as available.
 		usage.WorkingSet.N -= usage.ActiveCache.N
 	}

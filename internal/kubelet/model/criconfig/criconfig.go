@@ -54,9 +54,6 @@ type Node struct {
 	// profile is missing.
 	SeccompDir string
 
-	// LenientSubPathExpr lets a subPathExpr have an empty variable, which upstream rejects.
-	LenientSubPathExpr bool
-
 	// HiddenPaths are host-specific paths to mask in addition to the default ones, unless procMount
 	// is Unmasked.
 	HiddenPaths []string

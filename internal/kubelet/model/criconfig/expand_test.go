@@ -66,7 +66,7 @@ func TestSizeLimits(t *testing.T) {
 			return err
 		}
 		for i := range c.VolumeMounts {
-			if _, _, err := node.SubPath(&c.VolumeMounts[i], IndexEnv(env)); err != nil {
+			if _, err := SubPath(&c.VolumeMounts[i], IndexEnv(env)); err != nil {
 				return err
 			}
 		}

@@ -285,36 +285,30 @@ func TestSubPath(t *testing.T) {
 	env := []Var{{"POD", "web"}, {"UP", ".."}, {"ROOT", "/etc"}, {"EMPTY", ""}}
 	tests := map[string]struct {
 		path, expr string
-		lenient    bool
 		want, err  string
-		warns      bool
 	}{
-		"none":               {},
-		"plain":              {path: "a/b", want: "a/b"},
-		"dots in a name":     {path: "a..b", want: "a..b"},
-		"out":                {path: "a/../../b", err: "must not contain '..'"},
-		"absolute":           {path: "/etc", err: "must not be an absolute path"},
-		"expression":         {expr: "logs/$(POD)", want: "logs/web"},
-		"expression out":     {expr: "$(UP)/x", err: "must not contain '..'"},
-		"expression root":    {expr: "$(ROOT)", err: "must not be an absolute path"},
-		"missing":            {expr: "$(NONE)/$(EMPTY)/$(NONE)", err: "missing value for EMPTY, NONE"},
-		"empty":              {expr: "$(EMPTY)", err: "missing value for EMPTY"},
-		"lenient":            {expr: "logs/$(POD)", lenient: true, want: "logs/web"},
-		"lenient if empty":   {expr: "tenants/$(EMPTY)", lenient: true, want: "tenants/", warns: true},
-		"lenient if missing": {expr: "$(NONE)", lenient: true, err: "missing value for NONE"},
+		"none":            {},
+		"plain":           {path: "a/b", want: "a/b"},
+		"dots in a name":  {path: "a..b", want: "a..b"},
+		"out":             {path: "a/../../b", err: "must not contain '..'"},
+		"absolute":        {path: "/etc", err: "must not be an absolute path"},
+		"expression":      {expr: "logs/$(POD)", want: "logs/web"},
+		"expression out":  {expr: "$(UP)/x", err: "must not contain '..'"},
+		"expression root": {expr: "$(ROOT)", err: "must not be an absolute path"},
+		"missing":         {expr: "$(NONE)/$(EMPTY)/$(NONE)", err: "missing value for EMPTY, NONE"},
+		"empty":           {expr: "$(EMPTY)", err: "missing value for EMPTY"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			node := Node{LenientSubPathExpr: test.lenient}
-			got, warnings, err := node.SubPath(&v1.VolumeMount{SubPath: test.path, SubPathExpr: test.expr}, IndexEnv(env))
+			got, err := SubPath(&v1.VolumeMount{SubPath: test.path, SubPathExpr: test.expr}, IndexEnv(env))
 			if test.err != "" {
 				if err == nil || !strings.Contains(err.Error(), test.err) {
 					t.Errorf("got error %v, want %q", err, test.err)
 				}
 				return
 			}
-			if got != test.want || err != nil || (len(warnings) > 0) != test.warns {
-				t.Errorf("got %q, %v and %v; want %q, and a warning: %t", got, warnings, err, test.want, test.warns)
+			if got != test.want || err != nil {
+				t.Errorf("got %q and %v, want %q", got, err, test.want)
 			}
 		})
 	}

@@ -8,8 +8,6 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // An EnvIndex has the values of a container's variables, by name. All mounts of the container share one.
@@ -26,30 +24,20 @@ func IndexEnv(env []Var) EnvIndex {
 
 // SubPath returns a mount's path within its volume, with subPathExpr expanded; "" means the whole
 // volume. It fails if the path is absolute or escapes the volume, or if a variable has no value: the
-// container would get a parent directory, with the data of other pods. With [Node.LenientSubPathExpr], a variable
-// that is defined but empty is a warning instead.
-func (n *Node) SubPath(m *v1.VolumeMount, env EnvIndex) (string, []Warning, error) {
+// container would get a parent directory, with the data of other pods.
+func SubPath(m *v1.VolumeMount, env EnvIndex) (string, error) {
 	if m.SubPathExpr == "" {
-		return m.SubPath, nil, checkSubPath(m.SubPath)
+		return m.SubPath, checkSubPath(m.SubPath)
 	}
 	sub, undefined, empty, err := expandSubPath(m, env)
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
-	missing := undefined
-	if !n.LenientSubPathExpr {
-		missing = slices.Concat(undefined, empty)
-	}
-	if len(missing) > 0 {
+	if missing := slices.Concat(undefined, empty); len(missing) > 0 {
 		slices.Sort(missing)
-		return "", nil, fmt.Errorf("missing value for %s", strings.Join(slices.Compact(missing), ", ")) // upstream's message
+		return "", fmt.Errorf("missing value for %s", strings.Join(slices.Compact(missing), ", ")) // upstream's message
 	}
-
-	var warnings []Warning
-	if len(empty) > 0 {
-		warnings = append(warnings, Warning{reason.EmptySubPathVariable, EmptyVariable(m, env) + ", so the container gets a parent directory: " + EmptyVariableRemedy})
-	}
-	return sub, warnings, checkSubPath(sub)
+	return sub, checkSubPath(sub)
 }
 
 // expandSubPath expands a mount's subPathExpr. It also returns the names of the variables that contribute nothing.
@@ -72,9 +60,6 @@ func expandSubPath(m *v1.VolumeMount, env EnvIndex) (sub string, undefined, empt
 	}
 	return sub, undefined, empty, nil
 }
-
-// EmptyVariableRemedy is the remedy for an [EmptyVariable] on a node with [Node.LenientSubPathExpr].
-const EmptyVariableRemedy = `give the variable a value, and set "strictSubPathExpr: true" in the node's configuration`
 
 // EmptyVariable describes the first variable in a mount's subPathExpr that is defined but empty, or returns "".
 func EmptyVariable(m *v1.VolumeMount, env EnvIndex) string {

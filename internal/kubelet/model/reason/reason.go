@@ -98,10 +98,9 @@ const (
 
 // Reasons of events that are specific to Holdfast.
 const (
-	UnsupportedField     = "UnsupportedField"     // the pod uses an unsupported feature
-	WaitingForPod        = "WaitingForPod"        // a static pod is waiting for a dependency
-	EmptySubPathVariable = "EmptySubPathVariable" // a lenient node mounts a parent directory; upstream refuses
-	FailedMirrorPod      = "FailedMirrorPod"      // a mirror pod cannot be created; upstream only logs this
+	UnsupportedField = "UnsupportedField" // the pod uses an unsupported feature
+	WaitingForPod    = "WaitingForPod"    // a static pod is waiting for a dependency
+	FailedMirrorPod  = "FailedMirrorPod"  // a mirror pod cannot be created; upstream only logs this
 )
 
 // Reasons of events about the setup and expansion of volumes.

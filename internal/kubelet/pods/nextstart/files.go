@@ -68,7 +68,7 @@ func (n Node) requiredPaths(pod *v1.Pod, volume string, source *v1.HostPathVolum
 		mayListen := func(other poddata.Mount) bool {
 			return other.Container != m.Container && other.Writable && strings.HasPrefix(path, pathOf(other)+"/")
 		}
-		if isSocket := pathclass.IsSocket(path); (isSocket && !slices.ContainsFunc(mounts, mayListen)) || (!isSocket && n.AwaitsDevices) {
+		if !pathclass.IsSocket(path) || !slices.ContainsFunc(mounts, mayListen) {
 			paths = append(paths, path)
 		}
 	}

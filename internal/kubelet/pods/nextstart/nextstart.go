@@ -46,8 +46,6 @@ type Node struct {
 	CheckHandler func(name string) error
 	// HostPathMissing reports whether the path of a hostPath volume is known not to exist.
 	HostPathMissing func(path string) bool
-	// AwaitsDevices is whether a container waits for a missing device whose hostPath has no type.
-	AwaitsDevices bool
 	// ProfileDir is the directory of the localhost seccomp profiles.
 	ProfileDir string
 	// ProfileMissing reports whether a localhost seccomp profile is known not to exist.
@@ -57,8 +55,6 @@ type Node struct {
 	// FingerprintKey is the key with which the containers' fingerprints were recorded. A fingerprint
 	// identifies the values of ConfigMaps and Secrets that a container started with; see [configuse].
 	FingerprintKey configuse.KeyFunc
-	// LenientSubPathExpr is whether a container starts although its subPathExpr has an empty variable.
-	LenientSubPathExpr bool
 }
 
 // An Obstacle is one cause for which a pod would not start.
@@ -94,7 +90,6 @@ func Problems(ctx context.Context, n Node, pods []*v1.Pod) []health.Problem {
 	obstacles := Obstacles(ctx, n, pods)
 	var problems []health.Problem
 	for _, pod := range pods {
-		problems = append(problems, n.exposedVolumes(ctx, pod)...)
 		if !startsAgain(pod) {
 			continue
 		}

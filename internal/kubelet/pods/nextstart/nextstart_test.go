@@ -81,7 +81,6 @@ func testNode(t *testing.T, value string) Node {
 			return nil
 		},
 		HostPathMissing: isGone,
-		AwaitsDevices:   true,
 		ProfileMissing:  isGone,
 		Status: func(types.UID) *observed.Status {
 			return &observed.Status{Containers: []observed.ContainerStatus{{Name: "c", ImageRef: "sha256:1"}}}

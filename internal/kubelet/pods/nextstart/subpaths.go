@@ -9,37 +9,15 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// missingVariables checks the variables in the subPathExpr of a pod's mounts, unless the node is lenient.
+// missingVariables checks the variables in the subPathExpr of a pod's mounts.
 func (n Node) missingVariables(ctx context.Context, pod *v1.Pod) []Obstacle {
-	if n.LenientSubPathExpr {
-		return nil
-	}
 	var obstacles []Obstacle
 	for _, cause := range n.emptyVariables(ctx, pod) {
-		obstacles = append(obstacles, Obstacle{Cause: cause, Remedy: "give the variable a value"})
+		obstacles = append(obstacles, Obstacle{Cause: cause, Remedy: "give the variable a value; if the pod already has data in the parent directory, move that data too"})
 	}
 	return obstacles
-}
-
-// exposedVolumes warns of the mounts that get a parent directory because the node is lenient.
-func (n Node) exposedVolumes(ctx context.Context, pod *v1.Pod) []health.Problem {
-	if !n.LenientSubPathExpr {
-		return nil
-	}
-	var problems []health.Problem
-	for _, cause := range n.emptyVariables(ctx, pod) {
-		problems = append(problems, health.Problem{
-			Code:     health.EmptySubPathVariable,
-			Severity: health.Warning,
-			Object:   health.Pod(pod.Namespace, pod.Name),
-			Message:  cause + ", so the container gets a parent directory",
-			Hint:     criconfig.EmptyVariableRemedy,
-		})
-	}
-	return problems
 }
 
 // emptyVariables describes the empty variables in the subPathExpr of a pod's mounts.

@@ -15,18 +15,15 @@ func TestEmptySubPathVariable(t *testing.T) {
 	const label = `{fieldRef: {fieldPath: "metadata.labels['tenant']"}}`
 	for name, tc := range map[string]struct {
 		meta, source string
-		lenient      bool
 		want         health.Code
 	}{
 		"set":               {meta: "labels: {tenant: a}", source: label},
-		"strict":            {source: label, want: health.WouldNotRestart},
-		"lenient":           {source: label, lenient: true, want: health.EmptySubPathVariable},
+		"empty":             {source: label, want: health.WouldNotRestart},
 		"from a ConfigMap":  {source: "{configMapKeyRef: {name: a, key: k}}", want: health.WouldNotRestart},
 		"unreadable source": {source: "{configMapKeyRef: {name: unknown, key: k}}"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := testNode(t, "")
-			n.LenientSubPathExpr = tc.lenient
 			container := "env: [{name: T, valueFrom: " + tc.source + "}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: $(T)}]"
 			var got health.Code
 			for _, p := range Problems(t.Context(), n, []*v1.Pod{runningPod(t, tc.meta, container, "volumes: [{name: v, emptyDir: {}}]")}) {

@@ -15,7 +15,7 @@ import (
 // TestAPIStoresEverySupportedField fails if the embedded API drops a field that the kubelet implements. Turn on
 // that field's gate in package podgates.
 func TestAPIStoresEverySupportedField(t *testing.T) {
-	testkit.Must(t, podgates.Set(true))
+	testkit.Must(t, podgates.Set())
 	var spec v1.PodSpec
 	randfill.NewWithSeed(1).NilChance(0).NumElements(1, 1).Funcs(
 		func(b *bool, _ randfill.Continue) { *b = true },
@@ -29,7 +29,7 @@ func TestAPIStoresEverySupportedField(t *testing.T) {
 	}
 	container, index := regexp.MustCompile(`^\.\w*[cC]ontainers\[0\]`), regexp.MustCompile(`^\.|\[0\]`)
 	for _, field := range dropped {
-		key := index.ReplaceAllString(container.ReplaceAllString(field.Path, "container"), "")
+		key := index.ReplaceAllString(container.ReplaceAllString(field, "container"), "")
 		if r := fields[key]; r != no && r != ignored {
 			t.Errorf("the API drops %s, which the kubelet supports", key)
 		}

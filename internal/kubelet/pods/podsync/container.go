@@ -169,11 +169,10 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		if !ok && image == nil {
 			return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 		}
-		sub, warnings, err := r.node.SubPath(m, variables)
+		sub, err := criconfig.SubPath(m, variables)
 		if err != nil {
 			return nil, err
 		}
-		r.s.events.warnings(r.pod, warnings)
 		if image == nil {
 			path, err = r.mountSource(ctx, c, i, path, sub)
 			if err != nil {
@@ -247,17 +246,13 @@ func (r *run) recursiveReadOnly(ctx context.Context, m *v1.VolumeMount) (bool, e
 // mountSource returns the path of the host for one volume mount of a container, given the path of its volume.
 func (r *run) mountSource(ctx context.Context, c *v1.Container, index int, volumePath, sub string) (string, error) {
 	name := c.VolumeMounts[index].Name
-	standIn, err := r.s.cfg.Volumes.CheckHostPath(ctx, r.pod.UID, name, sub)
-	switch {
-	case err != nil:
+	if err := r.s.cfg.Volumes.CheckHostPath(ctx, r.pod.UID, name, sub); err != nil {
 		return "", reason.AwaitsHostPath(name, err)
-	case standIn != "":
-		return standIn, nil
-	case sub != "":
-		return r.subPath(ctx, c, index, sub)
-	default:
+	}
+	if sub == "" {
 		return volumePath, nil
 	}
+	return r.subPath(ctx, c, index, sub)
 }
 
 // subPath prepares a subPath mount. Details of a failure are only logged, because they could

@@ -82,8 +82,8 @@ type volumes interface {
 	// Paths returns the host paths of the pod's volumes, by name.
 	Paths(uid types.UID) map[string]string
 	// CheckHostPath returns an error if a container must not start with a volume or its subPath now, because a
-	// disk or a device of the host has gone. If standIn is not empty, the container mounts that instead.
-	CheckHostPath(ctx context.Context, uid types.UID, volume, subPath string) (standIn string, _ error)
+	// disk or a device of the host has gone.
+	CheckHostPath(ctx context.Context, uid types.UID, volume, subPath string) error
 	// ReadOnly reports whether a volume is read-only regardless of its mounts.
 	ReadOnly(uid types.UID, volume string) bool
 	// Relabel reports whether a volume from outside the pod must get the pod's SELinux label.

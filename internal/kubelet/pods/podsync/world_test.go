@@ -140,10 +140,10 @@ func (v *worldVolumes) WaitForMount(ctx context.Context, _ *v1.Pod) error {
 
 func (v *worldVolumes) Paths(types.UID) map[string]string { return v.paths }
 
-func (v *worldVolumes) CheckHostPath(_ context.Context, _ types.UID, volume, _ string) (string, error) {
+func (v *worldVolumes) CheckHostPath(_ context.Context, _ types.UID, volume, _ string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return "", v.hostPathErrs[volume]
+	return v.hostPathErrs[volume]
 }
 
 func (v *worldVolumes) ReadOnly(_ types.UID, volume string) bool { return v.readOnly == volume }

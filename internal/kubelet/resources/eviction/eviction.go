@@ -115,10 +115,8 @@ type Config struct {
 
 	Dir     string // the kubelet's root directory, whose filesystem is nodefs
 	Machine machine
-	// Advisory is a stricter reading of memory that causes a warning, but no eviction. Optional.
-	Advisory machine
-	Runtime  runtime
-	Cgroups  cgroups
+	Runtime runtime
+	Cgroups cgroups
 	// PodMemory is the memory limit of all pods together, in bytes. 0 means all of the host's
 	// memory.
 	PodMemory int64

@@ -25,10 +25,10 @@ type crossing struct {
 // Problems returns a problem, without an object, for each resource that is below a threshold. It is a
 // warning while the pressure blocks no pod. A recent OOM kill on the host is a warning too.
 func (m *Manager) Problems() []health.Problem {
-	problems := m.advisoryProblems()
-
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	var problems []health.Problem
 	for _, c := range m.mu.crossings {
 		p := health.Problem{Code: health.ResourcePressure, Severity: health.Warning, Field: string(c.signal), Message: c.text, Hint: c.hint}
 		if slices.Contains(m.mu.blocking, c.signal.condition()) {

@@ -10,7 +10,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/linux/child"
@@ -65,32 +64,6 @@ func TestShortageAtStartEvictsOnlyIfItWorsens(t *testing.T) {
 		r.after(time.Minute, "MemoryPressure", "changed")
 		h.do(func() { h.memory += 20 })
 		r.after(minWatchInterval, "MemoryPressure", "Evicted database disrupted=true", "kill database in 1s")
-	})
-}
-
-// kernelHost reads 80 bytes less memory than its host does.
-type kernelHost struct{ *host }
-
-func (h kernelHost) Free() (stats.NodeStats, error) {
-	free, err := h.host.Free()
-	*free.Memory.AvailableBytes -= 80
-	*free.Memory.WorkingSetBytes += 80
-	return free, err
-}
-
-func TestAdvisoryReadingOnlyWarns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := newHost(subjectOf("cache", memory(10)))
-		r := start(t, h, hard("memory.available", "100"), singleNode, func(c *Config) { c.Advisory = kernelHost{h} })
-		r.expectMessages()
-
-		h.do(func() { memory(390)(&h.pods["cache"].subject) })
-		r.after(time.Minute, "")
-		r.expectMessages("the kernel reports 30 of available memory, less than 100; a node that was created before 0.6.0 ignores that number, " +
-			"so the OOM killer may act before an eviction")
-		if got := r.Blocking(); len(got) > 0 {
-			t.Errorf("%v blocks new pods", got)
-		}
 	})
 }
 

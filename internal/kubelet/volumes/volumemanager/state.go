@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -57,7 +56,6 @@ type podState struct {
 	volumes  map[podvolumes.ID]volumeState
 	names    map[string]podvolumes.ID        // by volume name
 	bindings map[podvolumes.SubPath]*binding // subPath bind mounts in progress
-	standIns sets.Set[string]                // the missing devices without which containers have started
 
 	// Progress.
 	mustReach    uint64        // the generation that WaitForMount waits for
@@ -122,7 +120,7 @@ func (st *podState) phase() phase {
 func (m *Manager) stateLocked(uid types.UID) *podState {
 	st := m.mu.pods[uid]
 	if st == nil {
-		st = &podState{uid: uid, volumes: map[podvolumes.ID]volumeState{}, names: map[string]podvolumes.ID{}, bindings: map[podvolumes.SubPath]*binding{}, standIns: sets.New[string](), changed: make(chan struct{})}
+		st = &podState{uid: uid, volumes: map[podvolumes.ID]volumeState{}, names: map[string]podvolumes.ID{}, bindings: map[podvolumes.SubPath]*binding{}, changed: make(chan struct{})}
 		m.mu.pods[uid] = st
 	}
 	return st

@@ -88,7 +88,7 @@ type Config struct {
 	Host func() podvolumes.Host
 
 	// CheckHostPath serves the Manager's method of that name, and may hang. If it is nil, nothing is checked.
-	CheckHostPath func(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error)
+	CheckHostPath func(ctx context.Context, v *podvolumes.Volume, subPath string) error
 	// StoresLabels reports whether the filesystem at path stores SELinux labels. Nil means none does.
 	StoresLabels func(path string) (bool, error)
 

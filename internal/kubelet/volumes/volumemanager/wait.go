@@ -202,7 +202,6 @@ func (m *Manager) Problems() []health.Problem {
 				})
 			}
 		}
-		problems = append(problems, st.standInProblemsLocked()...)
 		if st.err != nil {
 			problems = append(problems, health.Problem{
 				Code:     health.MountFailed,

@@ -15,21 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
 
-// A DevicePolicy says what happens to a container whose hostPath has no type, and names a device that is missing.
-// Except with IgnoreDevices, a container waits for a missing socket.
-type DevicePolicy int
-
-const (
-	// IgnoreDevices leaves the path to the runtime, which creates a directory there, as under upstream's kubelet. That
-	// directory then keeps the device or the socket from returning.
-	IgnoreDevices DevicePolicy = iota
-	// AwaitSeenDevices makes the container wait if the device has been there since the kubelet started. Otherwise
-	// the host may never have had it, and the container gets an empty directory of its pod.
-	AwaitSeenDevices
-	// AwaitDevices makes the container wait.
-	AwaitDevices
-)
-
 // A partialError may concern only some disks inside a volume.
 type partialError interface {
 	error
@@ -51,11 +36,10 @@ func (h *Host) checkForPod(ctx context.Context, v *podvolumes.Volume) error {
 
 // CheckHostPath repeats the checks of a hostPath or local volume, or of a subPath of it, for a container that is about
 // to start. A disk, a device or a socket may have gone since SetUp, and the runtime creates a path that is missing.
-// If standIn is not empty, the container must mount that in place of a missing device. The call may be
-// concurrent with all others.
-func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath string) (standIn string, _ error) {
+// The call may be concurrent with all others.
+func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath string) error {
 	if v.Kind == podvolumes.Local {
-		return "", h.recheckLocal(ctx, v)
+		return h.recheckLocal(ctx, v)
 	}
 
 	path := filepath.Join(v.HostPath, subPath)
@@ -64,31 +48,27 @@ func (h *Host) CheckHostPath(ctx context.Context, v *podvolumes.Volume, subPath 
 		err := h.checkCurrent(ctx, v)
 		partial, isPartial := errors.AsType[partialError](err)
 		if isSpared := isPartial && subPath != "" && partial.Spares(path); err != nil && !isSpared {
-			return "", err
+			return err
 		}
 	}
 	if err := setUpHostPath(v); err != nil {
-		return "", err
+		return err
 	}
 
-	if h.isMissingSocket(path) {
-		return "", fmt.Errorf("the socket %s does not exist", path)
+	switch {
+	case !h.waitForDevices:
+		return nil
+	case h.isMissingSocket(path):
+		return fmt.Errorf("the socket %s does not exist", path)
+	case isMissingDevice(path):
+		return fmt.Errorf("the device %s does not exist", path)
+	default:
+		return nil
 	}
-	if !h.isMissingDevice(path) {
-		return "", nil
-	}
-	if _, wasSeen := h.seenDevices.Load(path); wasSeen || h.devices == AwaitDevices {
-		return "", fmt.Errorf("the device %s does not exist", path)
-	}
-	standIn = filepath.Join(h.layout.Pod(v.PodUID), "missing-devices", v.Name)
-	return standIn, os.MkdirAll(standIn, 0o755)
 }
 
 // isMissingSocket reports whether a path does not exist, and has the name of a socket or has been a socket.
 func (h *Host) isMissingSocket(path string) bool {
-	if h.devices == IgnoreDevices {
-		return false
-	}
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Type() == fs.ModeSocket {
 		h.seenSockets.Store(path, true)
@@ -97,15 +77,12 @@ func (h *Host) isMissingSocket(path string) bool {
 	return errors.Is(err, fs.ErrNotExist) && (wasSeen || pathclass.IsSocket(path))
 }
 
-// isMissingDevice reports whether the policy applies to a path now. It remembers a device that is present.
-func (h *Host) isMissingDevice(path string) bool {
-	if h.devices == IgnoreDevices || pathclass.Of(path) != pathclass.Device {
+// isMissingDevice reports whether a path does not exist, and has the name of a device.
+func isMissingDevice(path string) bool {
+	if pathclass.Of(path) != pathclass.Device {
 		return false
 	}
 	_, err := os.Stat(path)
-	if err == nil {
-		h.seenDevices.Store(path, true)
-	}
 	return errors.Is(err, fs.ErrNotExist)
 }
 

@@ -3,7 +3,6 @@ package volumeplugin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -24,14 +23,14 @@ func TestCheckHostPathRepeatsTheChecks(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	inCluster := New(Config{Dir: t.TempDir()})
 	for kind, want := range map[v1.HostPathType]error{v1.HostPathUnset: nil, v1.HostPathDirectory: fs.ErrNotExist} {
-		if _, err := inCluster.CheckHostPath(t.Context(), hostPath(dir, kind), ""); !errors.Is(err, want) {
+		if err := inCluster.CheckHostPath(t.Context(), hostPath(dir, kind), ""); !errors.Is(err, want) {
 			t.Errorf("type %q: got %v, want %v", kind, err, want)
 		}
 	}
 
 	errNoDisk := errors.New("no disk")
 	standalone := New(Config{Dir: t.TempDir(), CheckHostPath: func(context.Context, string, bool) error { return errNoDisk }})
-	if _, err := standalone.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathDirectoryOrCreate), ""); !errors.Is(err, errNoDisk) || exists(dir) {
+	if err := standalone.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathDirectoryOrCreate), ""); !errors.Is(err, errNoDisk) || exists(dir) {
 		t.Errorf("without the disk: got %v, and the directory exists: %t", err, exists(dir))
 	}
 }
@@ -47,7 +46,7 @@ func TestSubPathWaitsOnlyForItsOwnDisk(t *testing.T) {
 	dir := t.TempDir()
 	h := New(Config{Dir: t.TempDir(), CheckHostPath: func(context.Context, string, bool) error { return missingPart(dir + "/usb") }})
 	for subPath, waits := range map[string]bool{"": true, "usb": true, "tv": false} {
-		if _, err := h.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathUnset), subPath); (err != nil) != waits {
+		if err := h.CheckHostPath(t.Context(), hostPath(dir, v1.HostPathUnset), subPath); (err != nil) != waits {
 			t.Errorf("subPath %q: got %v, want to wait: %t", subPath, err, waits)
 		}
 	}
@@ -62,56 +61,36 @@ func TestSubPathWaitsOnlyForItsOwnDisk(t *testing.T) {
 
 func TestMissingDevices(t *testing.T) {
 	for name, test := range map[string]struct {
-		policy        DevicePolicy
+		isStandalone  bool
 		path, subPath string
-		want          string
+		waits         bool
 	}{
-		"a cluster":             {IgnoreDevices, "/dev/absent", "", "starts"},
-		"a new node":            {AwaitDevices, "/dev/absent", "", "waits"},
-		"a subPath":             {AwaitDevices, "/dev", "absent", "waits"},
-		"a present device":      {AwaitDevices, "/dev/null", "", "starts"},
-		"shared memory":         {AwaitDevices, "/dev/shm/absent", "", "starts"},
-		"a socket":              {AwaitSeenDevices, "/run/absent.sock", "", "waits"},
-		"a socket as a subPath": {AwaitDevices, "/run", "absent.sock", "waits"},
-		"a socket in a cluster": {IgnoreDevices, "/run/absent.sock", "", "starts"},
-		"a new directory":       {AwaitDevices, "/run/absent", "", "starts"},
-		"an upgraded node":      {AwaitSeenDevices, "/dev/absent", "", "starts on a stand-in"},
+		"a cluster":             {false, "/dev/absent", "", false},
+		"a standalone node":     {true, "/dev/absent", "", true},
+		"a subPath":             {true, "/dev", "absent", true},
+		"a present device":      {true, "/dev/null", "", false},
+		"shared memory":         {true, "/dev/shm/absent", "", false},
+		"a socket":              {true, "/run/absent.sock", "", true},
+		"a socket as a subPath": {true, "/run", "absent.sock", true},
+		"a socket in a cluster": {false, "/run/absent.sock", "", false},
+		"a new directory":       {true, "/run/absent", "", false},
 	} {
-		h, v := New(Config{Dir: t.TempDir(), Devices: test.policy}), hostPath(test.path, v1.HostPathUnset)
+		h, v := New(Config{Dir: t.TempDir(), WaitForDevices: test.isStandalone}), hostPath(test.path, v1.HostPathUnset)
 		_, err := h.SetUp(t.Context(), v)
 		testkit.Must(t, err)
 
-		got := "starts"
-		if standIn, err := h.CheckHostPath(t.Context(), v, test.subPath); err != nil {
-			got = "waits"
-		} else if exists(standIn) {
-			got = "starts on a stand-in"
-		}
-		if got != test.want {
-			t.Errorf("%s: the container %s, want that it %s", name, got, test.want)
+		if err := h.CheckHostPath(t.Context(), v, test.subPath); (err != nil) != test.waits {
+			t.Errorf("%s: got %v, want to wait: %t", name, err, test.waits)
 		}
 	}
 }
 
 func TestContainerAwaitsASocketThatItHasSeen(t *testing.T) {
-	h, v := New(Config{Dir: t.TempDir(), Devices: AwaitDevices}), hostPath(filepath.Join(t.TempDir(), "control"), v1.HostPathUnset)
+	h, v := New(Config{Dir: t.TempDir(), WaitForDevices: true}), hostPath(filepath.Join(t.TempDir(), "control"), v1.HostPathUnset)
 	testkit.Must(t, unix.Mknod(v.HostPath, unix.S_IFSOCK|0o600, 0))
-	_, err := h.CheckHostPath(t.Context(), v, "")
+	err := h.CheckHostPath(t.Context(), v, "")
 	testkit.Must(t, errors.Join(err, os.Remove(v.HostPath)))
-	if _, err := h.CheckHostPath(t.Context(), v, ""); err == nil {
+	if err := h.CheckHostPath(t.Context(), v, ""); err == nil {
 		t.Error("the container starts without its socket")
-	}
-}
-
-func TestUpgradedNodeAwaitsADeviceThatItHasSeen(t *testing.T) {
-	device, err := os.Open(os.DevNull)
-	testkit.Must(t, err)
-	// This entry of /dev needs no privileges, and disappears with its descriptor.
-	v := hostPath(fmt.Sprintf("/dev/fd/%d", device.Fd()), v1.HostPathUnset)
-	h := New(Config{Dir: t.TempDir(), Devices: AwaitSeenDevices})
-	_, err = h.SetUp(t.Context(), v)
-	testkit.Must(t, errors.Join(err, device.Close()))
-	if standIn, err := h.CheckHostPath(t.Context(), v, ""); err == nil {
-		t.Errorf("the container starts on %q", standIn)
 	}
 }

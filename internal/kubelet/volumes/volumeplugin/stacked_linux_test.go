@@ -76,11 +76,11 @@ func TestRecheckOfLocalVolume(t *testing.T) {
 	errNoDisk := errors.New("no disk")
 	h.checkLocal = func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error { return errNoDisk }
 
-	if _, err := h.CheckHostPath(t.Context(), &v, ""); !errors.Is(err, errNoDisk) {
+	if err := h.CheckHostPath(t.Context(), &v, ""); !errors.Is(err, errNoDisk) {
 		t.Errorf("the pod has the host's directory: got %v, want %v", err, errNoDisk)
 	}
 	testkit.Must(t, unix.Unmount(source, 0))
-	if _, err := h.CheckHostPath(t.Context(), &v, ""); err != nil {
+	if err := h.CheckHostPath(t.Context(), &v, ""); err != nil {
 		t.Errorf("the pod has kept the disk: got %v", err)
 	}
 	testkit.Must(t, h.TearDown(t.Context(), uid, v.ID))

@@ -59,8 +59,9 @@ type Config struct {
 	// CheckHostPath, if not nil, returns an error for the path of a pod's own hostPath volume that no pod may use.
 	// isData is [podvolumes.Volume.HostData].
 	CheckHostPath func(ctx context.Context, path string, isData bool) error
-	// Devices is the policy for missing devices. Default: IgnoreDevices.
-	Devices DevicePolicy
+	// WaitForDevices makes a container wait while its hostPath has no type, and names a missing device or socket.
+	// Otherwise the runtime creates a directory there, as upstream, which keeps the device or socket from returning.
+	WaitForDevices bool
 	// ScheduleWalk, if not nil, decides when Measure walks a directory.
 	ScheduleWalk WalkScheduler
 }
@@ -80,19 +81,18 @@ const mountCacheSize = 2048
 
 // A Host manages volumes on the local host.
 type Host struct {
-	layout      podvolumes.Layout
-	log         *slog.Logger
-	events      recorder
-	mounter     mount.Interface
-	locks       locks
-	quotaChecks quotaChecks
-	deviceNodes sync.Map // the symlink of a raw block volume to the fs.FileInfo of its device; see hasSameDevice
-	devices     DevicePolicy
-	seenDevices sync.Map // has the paths of the hostPath devices that have existed; see isMissingDevice
-	seenSockets sync.Map // is the same for sockets
-	disks       *diskprobe.Inventory
-	diskRecords func(*v1.PersistentVolume) []localvolume.DiskRecord
-	schedule    WalkScheduler // may be nil
+	layout         podvolumes.Layout
+	log            *slog.Logger
+	events         recorder
+	mounter        mount.Interface
+	locks          locks
+	quotaChecks    quotaChecks
+	deviceNodes    sync.Map // the symlink of a raw block volume to the fs.FileInfo of its device; see hasSameDevice
+	waitForDevices bool
+	seenSockets    sync.Map // has the paths of the hostPath sockets that have existed; see isMissingSocket
+	disks          *diskprobe.Inventory
+	diskRecords    func(*v1.PersistentVolume) []localvolume.DiskRecord
+	schedule       WalkScheduler // may be nil
 
 	prepareHostPath func(path string)                                                            // may be nil
 	checkLocal      func(context.Context, *v1.PersistentVolume, *v1.PersistentVolumeClaim) error // may be nil
@@ -113,7 +113,7 @@ func New(cfg Config) *Host {
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
 		prepareHostPath: cfg.PrepareHostPath, checkLocal: cfg.CheckLocal, checkHostPath: cfg.CheckHostPath, diskRecords: cfg.DiskRecords,
-		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk, devices: cfg.Devices,
+		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout, schedule: cfg.ScheduleWalk, waitForDevices: cfg.WaitForDevices,
 	}
 }
 
@@ -145,7 +145,6 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 			h.prepareHostPath(v.HostPath)
 		}
 		dir = v.HostPath
-		h.isMissingDevice(v.HostPath) // A missing device stops only the containers that mount it, in CheckHostPath.
 		err = setUpHostPath(v)
 	case podvolumes.ConfigMap, podvolumes.Secret, podvolumes.Projected, podvolumes.DownwardAPI:
 		err = h.setUpContent(dir, v)
