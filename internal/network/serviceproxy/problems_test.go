@@ -11,7 +11,7 @@ import (
 func TestRemedyForUnusableAddress(t *testing.T) {
 	for address, want := range map[string]string{"127.0.0.1": "hostIP", "::1": "hostIP", "224.0.0.1": "all addresses"} {
 		service := &v1.Service{Spec: v1.ServiceSpec{Type: v1.ServiceTypeLoadBalancer, LoadBalancerIP: address}}
-		if got := (Config{}).loadBalancerProblems(service, &hostState{}); len(got) != 1 || !strings.Contains(string(got[0].Hint), want) {
+		if got := (Config{}).loadBalancerProblems(service); len(got) != 1 || !strings.Contains(string(got[0].Hint), want) {
 			t.Errorf("%s: got %#v, want a remedy with %q", address, got, want)
 		}
 	}
