@@ -44,7 +44,7 @@ func failure(at manifest.Document, err error) result {
 
 // circumstances returns what the checks of a plan need to know of its application and of the others.
 func (c *Controller) circumstances(a *application, p plan) preflight.Request {
-	r := preflight.Request{History: a.DataHistory(a.name), First: p.isFirst(), Inherited: p.inherited, PortWaits: c.portWaits(a)}
+	r := preflight.Request{History: a.DataHistory(a.name), First: p.isFirst(), PortWaits: c.portWaits(a)}
 	if r.First {
 		return r
 	}

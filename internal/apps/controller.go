@@ -58,8 +58,6 @@ type recordStore interface {
 	Locked() bool
 	Load(*manifest.Parser) (map[string]*revision.Record, error)
 	Save(map[string]*revision.Record) error
-	Inherited() (digests []string, known bool)
-	SetInherited(digests []string)
 }
 
 // Config configures a Controller. All fields but Charts and ReservePorts are required.
@@ -250,8 +248,6 @@ func (c *Controller) load() error {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		c.cfg.Log.Warn("cannot restore the revisions of the applications", "err", err)
-	case applier.PredatesApplications(c.cfg.AppliedFile):
-		c.cfg.Log.Warn("discarding the revisions of the applications, because an earlier release has applied manifests since")
 	default:
 		c.adopted = true
 		for name, record := range records {
@@ -264,6 +260,19 @@ func (c *Controller) load() error {
 		}
 	}
 	return nil
+}
+
+// rememberReleases lets the chart controller remove the Helm releases of a record. That controller's own list may be
+// missing, or its last write may have failed. It would then not know a release whose file has been removed since.
+func (c *Controller) rememberReleases(record *revision.Record) {
+	if c.cfg.Charts == nil {
+		return
+	}
+	for _, rev := range slices.Concat(record.History, []*revision.Revision{record.Active}) {
+		for release := range rev.Charts {
+			c.cfg.Charts.Remember(release)
+		}
+	}
 }
 
 // unlock completes the records once the encryption key is back.
@@ -296,9 +305,6 @@ func (c *Controller) round(ctx context.Context) error {
 		if err := c.adopt(ctx); err != nil {
 			return fmt.Errorf("adopt the applied manifests: %w", err)
 		}
-	}
-	if err := c.reviewInherited(ctx); err != nil {
-		return fmt.Errorf("find the edits that were pending at the upgrade: %w", err)
 	}
 	c.noteImports()
 	for _, a := range c.removed.apps {
@@ -356,7 +362,7 @@ func (c *Controller) save() error {
 	if err := c.store.Save(records); err != nil {
 		return fmt.Errorf("save the revisions: %w", err)
 	}
-	return c.dropEdits()
+	return nil
 }
 
 // sweep deletes the pods and Jobs of abandoned revisions, which would block a rollout.

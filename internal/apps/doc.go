@@ -22,7 +22,7 @@
 //	controller.go   the loop; application.go: the facts; steps.go: the actions
 //	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
 //	down.go         the same rule for "holdfast down"; places.go: the capacity that a stopped application keeps
-//	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: records after an upgrade
+//	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: missing records
 //	plan.go         a change and its progress; check.go repeats attempt.go, which calls package preflight
 //	images.go       digests and pulls; predict.go: the call of package preflight for "holdfast diff"
 //	data.go         the warnings of data that a workload no longer has
@@ -33,7 +33,6 @@
 //	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
-//	legacy.go       the state of earlier releases, and edits that were pending at an upgrade
 //
 // Run starts one goroutine for each running check, and up to two watches while a workload restarts on changes of
 // objects that are in no file.

@@ -47,8 +47,6 @@ type planRequest struct {
 	undoes bool
 	// wasGood is set if any good revision in the history had the same files; see [datacheck.History.Restores].
 	wasGood bool
-	// inherited is set if the edit was already waiting when the node was upgraded; see legacy.go.
-	inherited bool
 }
 
 // A planProgress is what one attempt passes on to the next.

@@ -163,7 +163,7 @@ func (a *application) confirmedState() runState {
 	case len(a.missing) > 0:
 		return awaitingData
 	case a.forward != nil && a.forward.plan.vacated:
-		return awaitingData // the data was moved without a stop, or after a stop by an earlier release
+		return awaitingData // the data was moved without a stop
 	default:
 		return following
 	}

@@ -152,10 +152,6 @@ type simStore struct{ agent *simAgent }
 
 func (simStore) Locked() bool { return false }
 
-func (simStore) Inherited() ([]string, bool) { return nil, true }
-
-func (simStore) SetInherited([]string) {}
-
 func (s simStore) Save(records map[string]*revision.Record) error {
 	w := s.agent.w
 	defer w.lock()()

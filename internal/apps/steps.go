@@ -111,7 +111,6 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		if err != nil {
 			return err
 		}
-		p.inherited = change == revision.Edited && c.isInherited(facts.Source)
 		if change == revision.Edited {
 			p.withoutData = a.waived == facts.Source
 			a.waived = ""
@@ -125,7 +124,7 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 	if a.Active == nil {
 		needsCheck = a.forward.plan.lacksImages() || a.forward.plan.mayHarm(c.cfg.Cluster)
 	}
-	if !needsCheck && !a.forward.plan.inherited {
+	if !needsCheck {
 		a.forward.passed = true
 		return nil
 	}

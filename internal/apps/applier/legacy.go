@@ -9,12 +9,6 @@ import (
 
 // This file recognizes the state files and the objects that earlier releases have written.
 
-// PredatesApplications reports whether an Applier's state file was last written by a release before 0.5.0.
-func PredatesApplications(path string) bool {
-	saved, err := readState(path)
-	return err == nil && !saved.Applications
-}
-
 // AcceptsGroup reports whether an Applier's state file has a document of an API group.
 func AcceptsGroup(stateFile, group string) bool {
 	saved, _ := readState(stateFile) // Run reports the error

@@ -25,9 +25,9 @@ const stateVersion = 1
 type stateFile struct {
 	Version   int             `json:"version"`
 	Documents []savedDocument `json:"documents"`
-	// Applications is always written as true. Releases before 0.5.0 drop it when they apply a change.
+	// Applications is always written as true. Without the key, 0.11.0 would discard all revisions after a fallback.
 	Applications bool `json:"applications,omitempty"`
-	// Unmarked is the field of the same name in [marks]. Releases before 0.7.0 drop it when they apply a change.
+	// Unmarked is the field of the same name in [marks]. It is absent from the files of releases before 0.7.0.
 	Unmarked []types.UID `json:"unmarked,omitzero"`
 }
 

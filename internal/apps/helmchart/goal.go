@@ -1,9 +1,7 @@
 package helmchart
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -108,9 +106,6 @@ func (c *Controller) Reapply(ctx context.Context, release string) error {
 type Past struct {
 	// Applied is the version in the API, and Good the last version that has worked.
 	Applied, Good string
-	// RolledBack is the version that an earlier release of Holdfast has rolled back, for Failure.
-	RolledBack string
-	Failure    rollout.Failure
 }
 
 // Pasts returns the past of each installed release that a document was applied to. It is safe for concurrent use.
@@ -130,16 +125,6 @@ func (c *Controller) Pasts(ctx context.Context) (map[string]Past, error) {
 }
 
 func (h history) past() Past {
-	last := h.last()
 	good, _ := h.lastWith(statusDeployed, statusSuperseded)
-	if i := slices.IndexFunc(h, func(r revision) bool { return r.number == cmp.Or(last.failure.Replaces, last.failure.LastGood) }); i >= 0 {
-		good = h[i]
-	}
-
-	past := Past{Applied: last.digest, Good: good.digest}
-	if f := last.failure; f.Digest != last.digest {
-		past.RolledBack = f.Digest
-		past.Failure = rollout.Failure{Message: f.Message, Log: f.Log}
-	}
-	return past
+	return Past{Applied: h.last().digest, Good: good.digest}
 }

@@ -6,22 +6,14 @@ import (
 )
 
 // parseHistory reads revisions written as STATUS:DIGEST, with a "!" for each failed attempt at "new".
-// In the records of 0.4.0, a "?" marks a deployed revision that has yet to prove
-// itself, and a "<" one that has failed to. A "~" is a passing cause. A "." marks the end of a removal, and
-// a "+" one that can be undone.
+// A "~" is a passing cause. A "." marks the end of a removal, and a "+" one that can be undone.
 func parseHistory(text, origin string) history {
 	var h history
 	for i, word := range strings.Fields(text) {
-		status, digest, _ := strings.Cut(strings.TrimRight(word, "!?<~.+"), ":")
+		status, digest, _ := strings.Cut(strings.TrimRight(word, "!~.+"), ":")
 		r := revision{number: i + 1, status: status, digest: digest, origin: origin}
 		if attempts := strings.Count(word, "!"); attempts > 0 {
 			r.failure = failure{Digest: "new", Attempts: attempts}
-		}
-		if strings.Contains(word, "?") {
-			r.failure.Replaces = i
-		}
-		if strings.Contains(word, "<") {
-			r.failure.LastGood = i
 		}
 		r.failure.Passing = strings.Contains(word, "~")
 		r.removed = strings.Contains(word, ".")
@@ -136,11 +128,9 @@ func TestPlanRemoval(t *testing.T) {
 func TestPast(t *testing.T) {
 	for text, want := range map[string]Past{
 		"superseded:old deployed:new":                 {Applied: "new", Good: "new"},
-		"superseded:old deployed:new?":                {Applied: "new", Good: "old"},
-		"superseded:old deployed:new<!":               {Applied: "new", Good: "old"},
 		"deployed:old failed:new!":                    {Applied: "new", Good: "old"},
 		"deployed:old pending-upgrade:new":            {Applied: "new", Good: "old"},
-		"superseded:old superseded:new deployed:old!": {Applied: "old", Good: "old", RolledBack: "new"},
+		"superseded:old superseded:new deployed:old!": {Applied: "old", Good: "old"},
 	} {
 		if got := parseHistory(text, originCreated).past(); got != want {
 			t.Errorf("%s: got %+v, want %+v", text, got, want)

@@ -99,10 +99,6 @@ type failure struct {
 
 	// Drifted is set on a deployed revision that is to be applied again; see [Controller.Reapply].
 	Drifted bool `json:"drifted,omitempty"`
-	// LastGood and Replaces are written only by 0.4.0. Each is the number of the last revision that worked,
-	// on a revision that has failed or is on trial.
-	LastGood int `json:"lastGood,omitempty"`
-	Replaces int `json:"replaces,omitempty"`
 }
 
 func (f failure) encode() string {

@@ -45,7 +45,7 @@ func chartWarnings(c *chart) []health.Problem {
 	for _, key := range slices.Sorted(maps.Keys(c.spec.Set)) {
 		text, _ := c.spec.Set[key].(string)
 		if strings.Contains(strings.ReplaceAll(text, `\,`, ""), `\`) {
-			warn("spec.set["+key+"]", "a backslash escapes the next character and is dropped, as in k3s; Holdfast 0.3.0 retained it",
+			warn("spec.set["+key+"]", "a backslash escapes the next character and is dropped, as in k3s",
 				"move the value to spec.values, which has no escapes")
 		}
 	}

@@ -32,8 +32,6 @@ type Request struct {
 
 	// First is set if the application has no applied revision yet, and so neither pods nor data to protect.
 	First bool
-	// Inherited is set if the edit was already waiting when the node was upgraded; see legacy.go.
-	Inherited bool
 	// Preview is set by "holdfast diff", which also wants [Findings.Warnings].
 	Preview bool
 	// Works is set if the applied revision is good, or is on trial after a good revision. Its workloads then count as
@@ -157,10 +155,7 @@ func stages() [][]check {
 		},
 		// A pull may take hours, so it follows all checks that need no image.
 		{{run: (*run).checkImages}},
-		{
-			{run: (*run).checkUsers},
-			{run: (*run).checkInherited, first: true, last: true},
-		},
+		{{run: (*run).checkUsers}},
 		// Other changes may go ahead on the strength of Findings.PortWait, so no stage may follow.
 		{{run: (*run).checkPorts, first: true, last: true}},
 	}

@@ -25,14 +25,14 @@ func TestOrderOfChecks(t *testing.T) {
 		return strings.Replace(recreated("db", cpu, pod), "resources:", strings.TrimPrefix(container+", resources:", ", "), 1)
 	}
 	cases := map[string]struct {
-		after                 string
-		isHidden, isInherited bool
+		after    string
+		isHidden bool
 		// want has a part of each problem's message, and what else has happened.
 		want []string
 	}{
 		"a cause is reported once":  {after: db("3", usesGreeting, ""), isHidden: true, want: []string{"a pod requests 3", "does not exist", "would erase"}},
 		"a held edit pulls nothing": {after: db("1", mount, missingPath), want: []string{"/nonexistent does not exist"}},
-		"the pulled image counts":   {after: db("1", usedPort, nonRoot), isInherited: true, want: []string{"pulled", "runAsNonRoot", "was upgraded"}},
+		"the pulled image counts":   {after: db("1", usedPort, nonRoot), want: []string{"pulled", "runAsNonRoot"}},
 		"only a port is in the way": {after: db("1", usedPort, ""), want: []string{"pulled", "httpd", "waits for a port"}},
 	}
 
@@ -45,7 +45,6 @@ func TestOrderOfChecks(t *testing.T) {
 			if tc.isHidden {
 				n.agent.hiddenData = &health.Problem{}
 			}
-			r.Inherited = tc.isInherited
 			r.Pull = func(context.Context, Findings) error {
 				n.agent.image = &runtimeapi.Image{}
 				all[name] = append(all[name], "pulled")

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
 
-// This file completes the records that earlier releases have stored, and keeps the edits that an upgrade must not apply.
+// This file completes the records that earlier releases have stored.
 
 // removeHelmErrors removes Helm's output from a record that a release before 0.8.0 has stored.
 func (r *Record) removeHelmErrors() {
@@ -40,10 +40,3 @@ func (r *Record) rejectUnrecordedImages() {
 		r.RejectImages(left, cmp.Or(r.Fallback, r.Active))
 	}
 }
-
-// Inherited returns the digests of the sources that an upgrade must not apply. known is false from the Load of a
-// file that 0.6.0 or an earlier release has written, until SetInherited.
-func (s *Store) Inherited() (digests []string, known bool) { return s.inherited, s.inherited != nil }
-
-// SetInherited sets the digests for the next Save.
-func (s *Store) SetInherited(digests []string) { s.inherited = append([]string{}, digests...) }

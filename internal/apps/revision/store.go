@@ -23,16 +23,14 @@ type Store struct {
 	Path string
 	// saved is the fingerprint of the file, or zero if there is no file.
 	saved [sha256.Size]byte
-	// inherited is nil until it is known.
-	inherited []string
 }
 
 type storeFile struct {
 	Version      int                     `json:"version"`
 	Applications map[string]storedRecord `json:"applications"`
-	// Removed are the records that have RemovedAt. They are apart, so that 0.5.0 does not start them.
+	// Removed are the records that have RemovedAt.
 	Removed map[string]storedRecord `json:"removed,omitempty"`
-	// Inherited is absent from the files of 0.6.0 and earlier; see [Store.Inherited].
+	// Inherited is written as an empty list. Without the key, 0.11.0 would hold the pending edits after a fallback.
 	Inherited []string `json:"inherited,omitzero"`
 	// Masked is absent from the files of 0.7.0 and earlier, whose failures may have secrets in Helm's errors.
 	Masked bool `json:"masked,omitempty"`
@@ -116,7 +114,6 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		r.Data = stored.Table()
 		records[name] = r
 	}
-	s.inherited = file.Inherited
 	s.saved = saved
 	return records, nil
 }
@@ -159,8 +156,8 @@ func (r *Record) revisions() []*Revision {
 	return append(all, r.History...)
 }
 
-func (s *Store) fileOf(records map[string]*Record) *storeFile {
-	file := &storeFile{Version: storeVersion, Applications: map[string]storedRecord{}, Removed: map[string]storedRecord{}, Inherited: s.inherited, Masked: true}
+func fileOf(records map[string]*Record) *storeFile {
+	file := &storeFile{Version: storeVersion, Applications: map[string]storedRecord{}, Removed: map[string]storedRecord{}, Inherited: []string{}, Masked: true}
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]
@@ -187,7 +184,7 @@ func (s *Store) fileOf(records map[string]*Record) *storeFile {
 
 // Encode returns the content of the file, before its encryption.
 func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
-	file := s.fileOf(records)
+	file := fileOf(records)
 	data, err := statefile.Encode(s.Path, file)
 	if err != nil {
 		return nil, err
@@ -197,7 +194,7 @@ func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
 
 // Save writes the records if they have changed. Each must have an active revision.
 func (s *Store) Save(records map[string]*Record) error {
-	file := s.fileOf(records)
+	file := fileOf(records)
 	sum, err := file.fingerprint()
 	if err != nil || sum == s.saved {
 		return err
