@@ -63,7 +63,6 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 			AllowFile:       true,
 			OtherNames:      n.cfg.otherNames(),
 			PreferOriginals: true,
-			ClusterNode:     n.cfg.Name,
 			Period:          k.FileCheckFrequency.Duration,
 			StateFile:       filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
 			Parser:          parser,
@@ -85,7 +84,6 @@ func (n *Node) wireSources(runner staticPodRunner, eventClient *kubeapi.Client) 
 	n.url, err = manifesturl.New(manifesturl.Config{
 		Source:    urlSource(k),
 		Node:      n.cfg.Name,
-		InCluster: true,
 		StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
 		Parser:    parser,
 		Check:     runner.CheckURLManifest,

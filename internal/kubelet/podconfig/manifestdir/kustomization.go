@@ -11,30 +11,6 @@ import (
 	"time"
 )
 
-// kustomizeState is the part of the state file that concerns kustomizations.
-type kustomizeState struct {
-	// Checked is false in a state file from a release that did not build
-	// kustomizations, until its documents have been compared with the builds.
-	Checked bool `json:"checked,omitempty"`
-	// Deferred holds the kustomization files whose build would have changed those
-	// documents, with their SHA-256. While the hash matches, the directory is read
-	// file by file, as that release did.
-	Deferred map[string]string `json:"deferred,omitempty"`
-	// Bases holds the roots of the kustomizations that others include. They are
-	// saved so that a base is not applied by itself while its overlay is broken.
-	Bases []string `json:"bases,omitempty"`
-}
-
-func (k kustomizeState) equal(o kustomizeState) bool {
-	return k.Checked == o.Checked && maps.Equal(k.Deferred, o.Deferred) && slices.Equal(k.Bases, o.Bases)
-}
-
-func (k kustomizeState) clone() kustomizeState {
-	k.Deferred = maps.Clone(k.Deferred)
-	k.Bases = slices.Clone(k.Bases)
-	return k
-}
-
 const kustomizationFile = "kustomization.yaml"
 
 func kustomizationFiles() []string {
@@ -54,7 +30,7 @@ func within(dir, name string) bool {
 // readKustomization reads a directory that has a kustomization. It reports false
 // for any other.
 func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) bool {
-	if w.kustomize == nil || w.coreParser != nil {
+	if w.kustomize == nil {
 		return false
 	}
 	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return IsKustomization(e.Name()) })
@@ -62,10 +38,6 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 		return w.awaitKustomization(dir)
 	}
 	name := filepath.Join(dir, entries[i].Name())
-	if w.staysDeferred(name) {
-		w.readDeferred(dir, name, entries, depth)
-		return true
-	}
 
 	root, _ := filepath.Abs(filepath.Join(w.dir, dir)) // the build reports a path that does not resolve
 	root = resolve(root)
@@ -80,7 +52,6 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	}
 
 	if b.ok() {
-		delete(w.kustomizations.Deferred, name)
 		w.findUnlisted(b, dir, root, entries, depth)
 	}
 	w.addBuild(b)
@@ -142,7 +113,7 @@ func (w *walk) resolveBuilds() {
 		bases = append(bases, b.bases...)
 		// A failed build may not have reached its bases, so the known bases are retained.
 		if !b.ok() {
-			for _, root := range w.kustomizations.Bases {
+			for _, root := range w.bases {
 				if root != b.root {
 					bases = append(bases, root)
 				}
@@ -150,10 +121,10 @@ func (w *walk) resolveBuilds() {
 		}
 	}
 	slices.Sort(bases)
-	w.kustomizations.Bases = slices.Compact(bases)
+	w.bases = slices.Compact(bases)
 
 	for _, b := range all {
-		if slices.Contains(w.kustomizations.Bases, b.root) {
+		if slices.Contains(w.bases, b.root) {
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(b.files)) {

@@ -27,7 +27,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -84,9 +83,6 @@ type Config struct {
 	OtherNames OtherNames
 	// PreferOriginals lets a file such as etcd.yaml replace an active copy such as etcd-old.yaml.
 	PreferOriginals bool
-	// ClusterNode is the node's name if the directory is a cluster's staticPodPath. An edit that Holdfast 0.8.0
-	// rejected there is then not applied by the upgrade.
-	ClusterNode string
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
 	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
 	Recursive bool
@@ -149,16 +145,15 @@ type Dir struct {
 	watch   *watch
 	metrics *metrics
 
-	state               state
-	published           bool                // Publish has been called
-	firstScan           time.Time           // time of the first scan
-	saved               []manifest.Document // the documents in the state file
-	savedKustomizations kustomizeState      // the kustomizations in the state file
-	savedInvalid        []InvalidFile       // the invalid files in the state file
-	savedRejected       legacyedit.Rejected // the rejected files in the state file
-	savedDuplicates     []string            // the duplicates in the state file
-	burst               burst
-	waiters             []chan struct{} // of Rescan; sync closes them
+	state           state
+	published       bool                // Publish has been called
+	firstScan       time.Time           // time of the first scan
+	saved           []manifest.Document // the documents in the state file
+	savedBases      []string            // the bases of kustomizations in the state file
+	savedInvalid    []InvalidFile       // the invalid files in the state file
+	savedDuplicates []string            // the duplicates in the state file
+	burst           burst
+	waiters         []chan struct{} // of Rescan; sync closes them
 
 	rescans         chan chan struct{}
 	shared          sharedState

@@ -45,8 +45,7 @@ type ReadConfig struct {
 	// Bases are from the previous set of Root. They are the directories that kustomizations have included,
 	// which are not applied by themselves while a kustomization is broken.
 	Bases []string
-	// StateFile, if set, is the file that Active came from. Kustomizations in Dir
-	// are then deferred as a [Dir] with that file would defer them.
+	// StateFile, if set, is the file that Active came from. It has the bases of the kustomizations in Dir.
 	StateFile string
 }
 
@@ -76,7 +75,7 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 	}
 
 	after.set.Roots = slices.Concat(after.set.Roots, Roots(cfg.Paths))
-	for _, base := range s.kustomizations.Bases {
+	for _, base := range s.bases {
 		if name, err := filepath.Rel(cfg.Root, base); err == nil {
 			after.set.Bases = append(after.set.Bases, name)
 		}
@@ -129,7 +128,7 @@ func (c ReadConfig) newScanner() scanner {
 		s.fsys = partialFiles{root: c.Root, omitted: c.Omitted}
 	}
 	for _, base := range c.Bases {
-		s.kustomizations.Bases = append(s.kustomizations.Bases, filepath.Join(c.Root, base))
+		s.bases = append(s.bases, filepath.Join(c.Root, base))
 	}
 	return s
 }
@@ -137,8 +136,7 @@ func (c ReadConfig) newScanner() scanner {
 func (c ReadConfig) read(s *scanner) (scanResult, error) {
 	if c.Dir != "" {
 		if saved, err := keyring.LoadState[stateFile](c.StateFile, stateVersion); err == nil {
-			s.restored = c.Active
-			s.kustomizations = saved.Kustomize
+			s.bases = saved.Kustomize.Bases
 		}
 		r := s.scan()
 		if r.failed != nil {

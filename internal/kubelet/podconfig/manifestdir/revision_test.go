@@ -76,14 +76,3 @@ func TestRevisionBesideADirectoryThatWasNeverRead(t *testing.T) {
 		})
 	}
 }
-
-// A node that has only followed a repository has a state file whose kustomizations were never checked.
-func TestRevisionDefersNoKustomization(t *testing.T) {
-	s := newScanner(Config{Dir: t.TempDir(), Kustomize: func(string, Inputs) ([]byte, error) { return nil, nil }})
-	s.restored = read(t, map[string]string{"git:a": "a=1"}).files["git:a"].documents
-	r := newScanResult()
-	r.builds[""] = &build{name: "kustomization.yaml"}
-	if s.deferKustomizations(r) {
-		t.Error("a document of the repository defers the directory's kustomization")
-	}
-}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 )
 
 // maxDepth limits the nesting of subdirectories.
@@ -42,28 +41,25 @@ type scanner struct {
 	// directory, or the absolute path for the input of a build.
 	unterminated map[string]observation
 
-	kustomize      BuildFunc         // may be nil
-	buildCache     map[string]*build // by directory
-	kustomizations kustomizeState
-	restored       []manifest.Document // the state file's documents; nil once kustomizations.Checked is set
-
-	clusterNode string
-	rejected    legacyedit.Rejected
+	kustomize  BuildFunc         // may be nil
+	buildCache map[string]*build // by directory
+	// bases holds the roots of the kustomizations that others include. They are saved, so that a base
+	// is not applied by itself while its overlay is broken.
+	bases []string
 }
 
 func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, allowFile: cfg.AllowFile, recursive: cfg.Recursive, waitForGit: cfg.WaitForGit, settle: cfg.Settle, fsys: osFiles{},
-		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize, clusterNode: cfg.ClusterNode,
-		cache: map[string]cached{}, unterminated: map[string]observation{}, rejected: legacyedit.Rejected{},
+		otherNames: cfg.OtherNames, parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
+		cache: map[string]cached{}, unterminated: map[string]observation{},
 	}
 }
 
 // cached is the parsed content of a file with a given fingerprint.
 type cached struct {
-	version  fingerprint
-	coreOnly bool // parsed with walk.coreParser
-	file     file
+	version fingerprint
+	file    file
 }
 
 // A fingerprint identifies one version of a file.
@@ -98,23 +94,8 @@ func fingerprintOf(info fs.FileInfo) fingerprint {
 	return p
 }
 
-// scan scans the whole directory once.
+// scan scans the whole directory once, and drops what is cached for files that no longer exist.
 func (s *scanner) scan() scanResult {
-	r := s.traverse()
-	if r.failed == nil {
-		deferred := s.deferKustomizations(r)
-		if deferred {
-			r = s.traverse()
-		}
-	}
-	if s.kustomizations.Checked {
-		s.restored = nil
-	}
-	return r
-}
-
-// traverse reads the directory, and drops what is cached for files that no longer exist.
-func (s *scanner) traverse() scanResult {
 	r := newScanResult()
 	r.policy = s.otherNames
 	r.follow(s.dir)
@@ -136,7 +117,6 @@ func (s *scanner) traverse() scanResult {
 	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
 	maps.DeleteFunc(s.unterminated, func(name string, _ observation) bool { return !r.has(name) })
-	maps.DeleteFunc(s.rejected, func(name, _ string) bool { return !r.has(name) })
 	return r
 }
 
@@ -189,9 +169,6 @@ type walk struct {
 	ancestors map[fingerprint]bool // ancestors of the current directory
 	patterns  []pattern            // of their ignore files
 	unlisted  []unlistedFile
-	// coreParser replaces the parser inside a deferred kustomization, and is nil elsewhere; see
-	// [walk.readDeferred].
-	coreParser *manifest.Parser
 }
 
 // readRoot reads the directory, or the single manifest that is in its place.
@@ -322,13 +299,8 @@ func (w *walk) unreadableSubdir(name string, err error) {
 // load returns the parsed content of a regular file, from the cache if it is unchanged.
 func (w *walk) load(name, path string, info fs.FileInfo) file {
 	version := fingerprintOf(info)
-	coreOnly := w.coreParser != nil
-	if c, ok := w.cache[name]; ok {
-		unchanged := c.version == version && time.Since(info.ModTime()) > racyWindow
-		sameParser := c.coreOnly == coreOnly
-		if unchanged && sameParser {
-			return c.file
-		}
+	if c, ok := w.cache[name]; ok && c.version == version && time.Since(info.ModTime()) > racyWindow {
+		return c.file
 	}
 
 	data, err := w.fsys.ReadRegular(path)
@@ -341,18 +313,13 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		return file{unfinished: true}
 	}
 
-	parser := w.parser
-	if coreOnly {
-		parser = w.coreParser
-	}
-	source := legacyedit.Source{Name: name, Data: data, Parsed: parser.Parse(name, data), Check: w.check}
-	parsed := w.rejected.Filter(source, w.clusterNode)
+	parsed := w.parser.Parse(name, data)
 	f := w.checked(parsed, data)
 	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && manifest.IsForeign(data)
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
-		w.cache[name] = cached{version: version, coreOnly: coreOnly, file: f}
+		w.cache[name] = cached{version: version, file: f}
 	}
 	return f
 }

@@ -3,13 +3,11 @@ package manifestdir
 import (
 	"errors"
 	"io/fs"
-	"maps"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -21,13 +19,20 @@ const stateVersion = 1
 type stateFile struct {
 	Version   int              `json:"version"`
 	Documents []manifest.Saved `json:"documents"`
-	Kustomize kustomizeState   `json:"kustomize,omitzero"`
+	Kustomize savedKustomize   `json:"kustomize"`
 	// Invalid has the files that retain documents of other files.
 	Invalid []InvalidFile `json:"invalid,omitempty"`
-	// Rejected is written only on a cluster's node.
-	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
+	// Rejected is only written. Without the key, a kubelet of 0.11.0 would reject some valid files after a downgrade.
+	Rejected struct{} `json:"rejected"`
 	// Duplicates is written only with [Config.PreferOriginals], and then even if it is empty.
 	Duplicates []string `json:"duplicates,omitzero"`
+}
+
+// savedKustomize is the part of the state file that concerns kustomizations.
+type savedKustomize struct {
+	// Checked is always written as true. Without the key, 0.11.0 would not build some kustomizations after a fallback.
+	Checked bool     `json:"checked"`
+	Bases   []string `json:"bases,omitempty"`
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
@@ -58,18 +63,13 @@ func (d *Dir) restore() error {
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
 	d.saved = d.state.set.Documents
-	d.savedKustomizations = saved.Kustomize.clone()
+	d.savedBases = saved.Kustomize.Bases
 	d.state.set.Invalid = saved.Invalid
 	d.savedInvalid = saved.Invalid
-	d.scanner.restored = docs
-	d.scanner.kustomizations = saved.Kustomize
+	d.scanner.bases = saved.Kustomize.Bases
 	if saved.Duplicates != nil {
 		d.state.duplicates = sets.New(saved.Duplicates...)
 		d.savedDuplicates = saved.Duplicates
-	}
-	if d.cfg.ClusterNode != "" {
-		d.savedRejected = saved.rejected()
-		d.scanner.rejected = maps.Clone(d.savedRejected)
 	}
 	return nil
 }
@@ -113,20 +113,18 @@ func (d *Dir) save() {
 	docs := d.state.set.Documents
 	sameDocuments := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal)
 	invalid := d.state.moves()
-	sameFiles := slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal) && maps.Equal(d.savedRejected, d.scanner.rejected)
+	sameFiles := slices.EqualFunc(d.savedInvalid, invalid, InvalidFile.equal)
 	var duplicates []string
 	if d.cfg.PreferOriginals && d.state.duplicates != nil {
 		duplicates = sets.List(d.state.duplicates)
 	}
 	sameDuplicates := (duplicates == nil) == (d.savedDuplicates == nil) && slices.Equal(duplicates, d.savedDuplicates)
-	if sameDocuments && sameFiles && sameDuplicates && d.savedKustomizations.equal(d.scanner.kustomizations) {
+	if sameDocuments && sameFiles && sameDuplicates && slices.Equal(d.savedBases, d.scanner.bases) {
 		return
 	}
 
-	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Kustomize: d.scanner.kustomizations, Duplicates: duplicates}
-	if d.cfg.ClusterNode != "" {
-		s.Rejected = maps.Clone(d.scanner.rejected)
-	}
+	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Duplicates: duplicates}
+	s.Kustomize = savedKustomize{Checked: true, Bases: d.scanner.bases}
 	var texts manifest.Splicer
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, texts.Saved(doc))
@@ -138,9 +136,8 @@ func (d *Dir) save() {
 
 	d.saved = slices.Clone(docs)
 	d.savedInvalid = invalid
-	d.savedRejected = s.Rejected
 	d.savedDuplicates = duplicates
-	d.savedKustomizations = s.Kustomize.clone()
+	d.savedBases = d.scanner.bases
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -19,8 +18,7 @@ func (u *URL) parse(r response) (payload, error) {
 	if bytes.HasPrefix(trimmed, []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}
-	source := legacyedit.Source{Name: responseName, Data: r.body, Parsed: u.cfg.Parser.ParseResponse(responseName, r.body), Check: u.cfg.Check}
-	parsed := u.rejected.Filter(source, u.cfg.Node)
+	parsed := u.cfg.Parser.ParseResponse(responseName, r.body)
 	p := payload{problems: parsed.Problems}
 	if r.signature != nil {
 		p.signed = &signed{Body: r.body, Signature: r.signature}

@@ -27,7 +27,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -83,9 +82,6 @@ type Config struct {
 	Source Source
 	// Node seeds the jitter that spreads the requests of many nodes.
 	Node string
-	// InCluster means that the URL is a cluster's staticPodURL. An edit that Holdfast 0.8.0 rejected there
-	// is then not applied by the upgrade.
-	InCluster bool
 	// StateFile, if set, persists the last valid documents across restarts. Its directory must
 	// exist. It is written with mode 0600.
 	StateFile string
@@ -111,14 +107,13 @@ type URL struct {
 
 	// Owned by Run.
 	state      state
-	published  bool                // Publish has been called
-	validators validators          // the last response's validators; zero if that response had a problem
-	parsed     [sha256.Size]byte   // hash of the response that state reflects
-	failures   int                 // number of consecutive failed requests
-	requests   int                 // number of requests; seeds the jitter
-	keySum     [sha256.Size]byte   // hash of the public key file
-	saved      []byte              // the state file's last written content, without the time of writing
-	rejected   legacyedit.Rejected // nil outside a cluster
+	published  bool              // Publish has been called
+	validators validators        // the last response's validators; zero if that response had a problem
+	parsed     [sha256.Size]byte // hash of the response that state reflects
+	failures   int               // number of consecutive failed requests
+	requests   int               // number of requests; seeds the jitter
+	keySum     [sha256.Size]byte // hash of the public key file
+	saved      []byte            // the state file's last written content, without the time of writing
 
 	mu struct {
 		sync.Mutex
@@ -139,9 +134,6 @@ func New(cfg Config) (*URL, error) {
 		log:     cfg.Log.With("url", to.address),
 		get:     c.get,
 		metrics: newMetrics(cfg.Metrics),
-	}
-	if cfg.InCluster {
-		u.rejected = legacyedit.Rejected{}
 	}
 	u.mu.state.Address = to.address
 	return u, nil

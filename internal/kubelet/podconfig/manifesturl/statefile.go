@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/legacyedit"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -28,8 +27,8 @@ type stateFile struct {
 	Documents []savedDocument `json:"documents"`
 	// Signed contains the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
-	// Rejected is written only on a cluster's node.
-	Rejected legacyedit.Rejected `json:"rejected,omitzero"`
+	// Rejected is only written. Without the key, a kubelet of 0.11.0 would reject some valid responses after a downgrade.
+	Rejected struct{} `json:"rejected"`
 }
 
 type savedDocument struct {
@@ -58,11 +57,7 @@ func (u *URL) restore() error {
 	u.state = state{active: active, known: true}
 	// A restored state has no problems, so it needs neither a previous state nor a time to date them.
 	u.state = u.state.deriveSet(state{}, time.Time{})
-	if u.cfg.InCluster {
-		u.rejected = saved.rejected()
-	}
-	// Only a full response shows whether it stays rejected.
-	if saved.Address == u.address && len(u.rejected) == 0 {
+	if saved.Address == u.address {
 		u.validators = saved.validators
 	}
 	if data, err := u.cfg.Source.keyFile(); err == nil {
@@ -187,7 +182,7 @@ func (u *URL) save() {
 	if u.cfg.StateFile == "" || !u.state.known {
 		return
 	}
-	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}, Rejected: u.rejected}
+	s := stateFile{Version: stateVersion, Address: u.address, validators: u.validators, Documents: []savedDocument{}}
 	index := map[*signed]int{}
 	for _, d := range u.state.set.Documents {
 		sd := savedDocument{Saved: d.Saved()}
