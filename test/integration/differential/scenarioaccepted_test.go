@@ -206,6 +206,11 @@ var accepted = []acceptedDifference{
 		line:   re(`^status\.\w+Statuses\[\w+\]\.image: Holdfast has holdfast\S+, upstream sha256:\*$`), story: re(`: remove the image`),
 	},
 	{
+		reason: "upstream's periodic collection can remove the stopped sandbox of a deleted pod before the pod's last status",
+		line:   re(`^status\.conditions\[PodReadyToStartContainers\]\.message: Holdfast has pod sandbox is not ready, upstream no pod sandbox exists$`),
+		story:  re(`step: delete`),
+	},
+	{
 		reason: "upstream gives a rejected pod a full status once the pod is deleted",
 		line:   re(`^status\.observedGeneration: Holdfast has 1, upstream 2$`), story: re(`(?s)memory: 9Ti.*step: delete`),
 		implies: `^status\.\S+: Holdfast has <nil>,`,
