@@ -31,6 +31,7 @@
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go
+//	move.go         what "holdfast start --move-data" copies, and how far it has come
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
 //

@@ -135,8 +135,8 @@ func withPreface(preface, remedy shellword.Remedy) shellword.Remedy {
 	return preface + "; " + remedy
 }
 
-// lastHoldProblems repeats the hold of a stopped application as warnings, because the stop is only the first step
-// of the remedy for a move.
+// lastHoldProblems repeats the hold of a stopped application as warnings, because the owner may have stopped it
+// to copy its data.
 func (a *application) lastHoldProblems() []health.Problem {
 	var problems []health.Problem
 	for _, p := range a.lastHold.problems {
@@ -162,11 +162,13 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
 	case f.Invalid && a.source.KeptBy != "":
 		warn(fmt.Sprintf("application %s keeps its objects while %s is invalid, because that file may define them", a.name, a.source.KeptBy), "correct that file")
+	case isStopped && a.Change(f) == revision.Edited && len(a.Moves) > 0:
+		warn(a.describeMove())
 	case isStopped && a.Change(f) == revision.Edited && a.lastHold.source == f.Source && len(a.lastHold.problems) > 0:
 		problems = append(problems, a.lastHoldProblems()...)
 	case a.Mode == revision.Stopped && a.Change(f) == revision.Edited:
 		warn(fmt.Sprintf("the change waits while application %s is stopped", a.name),
-			shellword.Remedyf("if it moves data, finish the copy first; then run %q", shellword.Command("holdfast start", a.name)))
+			shellword.Remedyf("run %q; if the change moves data, first finish your copy, or add --move-data", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited && len(a.StoppedWorkloads) > 0:
 		warn(fmt.Sprintf("the change waits while %s is stopped", a.StoppedWorkloads[0]), shellword.Remedyf("run %q", shellword.Command("holdfast start", a.name)))
 	case a.Mode == revision.Paused && a.Change(f) == revision.Edited:

@@ -287,7 +287,7 @@ func TestStoppedApplicationShowsItsHeldEdit(t *testing.T) {
 
 	a.run, a.Mode = stopped, revision.Stopped
 	wantWarning("moved", remedy)
-	wantWarning("moved elsewhere", "finish the copy first")
+	wantWarning("moved elsewhere", "first finish your copy")
 	if got := a.rolloutProblems(revision.Facts{Source: a.Active.Digest()}); len(got) > 0 {
 		t.Errorf("after the edit is undone: got %+v, want no problem", got)
 	}
@@ -295,7 +295,7 @@ func TestStoppedApplicationShowsItsHeldEdit(t *testing.T) {
 	a.run, a.Mode = confirming, ""
 	a.dropStaleChecks(revision.Facts{Source: "moved"})
 	a.run, a.Mode = stopped, revision.Stopped
-	wantWarning("moved", "finish the copy first")
+	wantWarning("moved", "first finish your copy")
 }
 
 func TestViewSaysWhetherAStartHasHappened(t *testing.T) {

@@ -77,6 +77,10 @@ func (a *application) setRun(next runState) {
 	if next == following || next == stopped {
 		a.DownWorkloads = nil
 	}
+	if next == following || next == reviving { // The pods outdate every copy of their data.
+		a.Moves = nil
+		a.StartedByOwner = false
+	}
 	if next == following {
 		a.Data = a.Data.Release()
 		a.StoppedBoot = ""
@@ -115,6 +119,7 @@ func (a *application) checkRunning() error {
 func (c *Controller) enter(a *application, next runState, update func(*revision.Record)) error {
 	before := *a.Record
 	a.Mode = next.mode()
+	a.StartedByOwner = a.StartedByOwner && next == confirming
 	update(a.Record)
 	if a.Mode == revision.Paused || before.Mode == revision.Paused {
 		a.Repair = &revision.Repair{Since: time.Now()}

@@ -19,7 +19,7 @@ import (
 const (
 	onEmptyDir, onTemporary, withoutVolume = "on the empty hostPath", "on the temporary volume", "declares as a VOLUME"
 	portInUse, leftBehind                  = "is already used by", "no longer has"
-	onPartialCopy, goneSinceStop           = "cannot be a complete copy", "since the stop"
+	onPartialCopy, goneSinceStop           = "not known to be a complete copy", "since the stop"
 )
 
 // triggers returns what some history must cause, or else the rules below would check nothing.

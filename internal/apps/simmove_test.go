@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -15,17 +16,19 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A stateful application has two more volumes, which the owner moves from disk to disk together. They are real
-// directories, and the printed remedies run in a real shell.
+// directories.
 
 func movedVolumes() []string { return []string{"rows", "uploads"} }
 
@@ -124,47 +127,101 @@ func (a *simApp) copyAsPrinted(disk int) {
 	w.pass(30 * time.Second)
 	a.write()
 
-	a.followCopyRemedy()
 	if hasTypo {
-		// The old revision serves again, so the copy becomes outdated.
-		w.pass(30 * time.Second)
-		a.require(a.serving() != nil, "a held edit leaves the old revision on its data")
-		a.write()
+		err := a.call("start --move-data", func(ctx context.Context, c *Controller) error { return w.moveData(ctx, c, a.name, 0) })
+		a.require(err != nil && a.record.Mode == "", "no application is stopped for a copy that would not release its edit")
 		a.edit(func(f *files) { f.tagSuffix = "" })
 		w.pass(30 * time.Second)
-		a.followCopyRemedy()
 	}
+	a.followCopyRemedy()
 }
 
-var quotedPattern = regexp.MustCompile(`"([^"]*)"`)
-
-// copyCommands returns the commands of the remedy that copies the application's data, or none.
-func (a *simApp) copyCommands() (commands []string) {
-	for _, p := range a.w.agent.held {
-		if _, steps, ok := strings.Cut(string(p.Hint), "to copy the data, run "); ok && p.Object.Name == a.name {
-			steps, _, _ = strings.Cut(steps, "; or, ")
-			for _, match := range quotedPattern.FindAllStringSubmatch(steps, -1) {
-				commands = append(commands, match[1])
-			}
-			break
-		}
-	}
-	return commands
+// advisesMove reports whether a remedy has the command that moves the application's data.
+func (a *simApp) advisesMove() bool {
+	return slices.ContainsFunc(a.w.agent.held, func(p health.Problem) bool {
+		return p.Object.Name == a.name && strings.Contains(string(p.Hint), "--move-data")
+	})
 }
 
+// followCopyRemedy also does what the remedy asks for first. If the agent dies, it repeats the command.
 func (a *simApp) followCopyRemedy() {
-	a.w.await(time.Minute, func() bool { return a.copyCommands() != nil })
-	commands := a.copyCommands()
-	a.require(commands != nil, "a move is held while the old pod runs")
-
-	for _, command := range commands {
-		a.logf("$ %s", command)
-		if words := strings.Fields(command); words[0] == "holdfast" {
-			a.insist(words[1])
-		} else {
-			a.require(exec.CommandContext(a.w.t.Context(), "sh", "-c", command).Run() == nil, "the commands of a remedy succeed")
+	a.require(a.w.await(time.Minute, a.advisesMove), "a move is held while the old pod runs")
+	for _, p := range a.w.agent.held {
+		if match := occupiedPattern.FindStringSubmatch(string(p.Hint)); match != nil && p.Object.Name == a.name {
+			for dir := range strings.SplitSeq(match[1], " and ") {
+				testkit.Must(a.w.t, os.RemoveAll(strings.TrimPrefix(dir, "hostPath ")))
+			}
 		}
 	}
+
+	a.isPausedByOwner = false
+	move := func() error {
+		return a.call("start --move-data", func(ctx context.Context, c *Controller) error { return a.w.moveData(ctx, c, a.name, 0) })
+	}
+	if move() != nil {
+		a.w.pass(tick)
+		err := move()
+		a.require(err == nil || strings.Contains(err.Error(), "no edit is waiting"), "a move succeeds at its second attempt")
+	}
+}
+
+var occupiedPattern = regexp.MustCompile(`take the present files out of (.*) and run`)
+
+var errCommandKilled = errors.New("the command was killed")
+
+// moveData stands in for package datamove. If limit is not 0, the command dies after that many copies. The trash of
+// a directory is DIR.trash. The caller has not locked the world.
+func (w *world) moveData(ctx context.Context, c *Controller, name string, limit int) error {
+	moves, err := c.PlanMove(ctx, name)
+	if err != nil {
+		return err
+	}
+	dirOf := func(l poddata.Location) string {
+		dir, _ := l.HostPath()
+		if claim, _, isClaim := l.Claim(); isClaim {
+			w.host.provision(&v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name}})
+			dir = w.host.claimDir(claim.Name)
+		}
+		return dir
+	}
+	// namesIn omits the directory except.
+	namesIn := func(dir, except string) []string {
+		names, _ := filepath.Glob(dir + "/*")
+		return slices.DeleteFunc(names, func(name string) bool { return name == except })
+	}
+	for _, m := range moves {
+		if !m.Done && !m.Replace && len(namesIn(dirOf(m.To), dirOf(m.From))) > 0 {
+			return fmt.Errorf("%s has files that no earlier move has left there", m.To)
+		}
+	}
+
+	if moves, err = c.BeginMove(ctx, name, moves); err != nil {
+		return err
+	}
+	for i, m := range moves {
+		if i > 0 && i == limit {
+			return errCommandKilled
+		}
+		if m.Done {
+			continue
+		}
+		if err := c.NoteCopy(ctx, name, m.To, false); err != nil {
+			return err
+		}
+		from, to := dirOf(m.From), dirOf(m.To)
+		testkit.Must(w.t, os.MkdirAll(to, 0o755))
+		for _, old := range namesIn(to, from) {
+			testkit.Must(w.t, os.MkdirAll(to+".trash", 0o755))
+			testkit.Must(w.t, os.Rename(old, filepath.Join(to+".trash", filepath.Base(old))))
+		}
+		for _, file := range namesIn(from, to) {
+			testkit.WriteFile(w.t, filepath.Join(to, filepath.Base(file)), "")
+		}
+		if err := c.NoteCopy(ctx, name, m.To, true); err != nil {
+			return err
+		}
+	}
+	return c.Start(ctx, name)
 }
 
 // TestRollbackOfMove corrects an edit that has moved the data and failed, after the old revision has written more.
@@ -253,7 +310,7 @@ func TestMoveWithAnotherHold(t *testing.T) {
 		}
 		a.edit(func(f *files) { f.disk = disk })
 		w.pass(30 * time.Second)
-		a.require(w.triggers.Has(onEmptyDir) && a.copyCommands() == nil, "no copy is advised while it would not release the edit")
+		a.require(w.triggers.Has(onEmptyDir) && !a.advisesMove(), "no copy is advised while it would not release the edit")
 
 		w.restartAgent() // with an API that accepts the edit
 		a.followCopyRemedy()
@@ -299,7 +356,7 @@ func (a *simApp) copyAfterRollback(disk int) {
 	a.require(a.state() == revision.Held, "a move that was rolled back needs a new copy")
 	a.write()
 	a.followCopyRemedy()
-	_, err := os.Stat(dir + ".partial/from-trial")
+	_, err := os.Stat(dir + ".trash/from-trial")
 	a.require(err == nil, "the remedy retains what the failed revision has written")
 }
 

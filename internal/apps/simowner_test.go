@@ -225,7 +225,7 @@ var remedyPattern = regexp.MustCompile(`"holdfast (update|rollback) |annotation 
 
 // followRemedy does one of the things that "holdfast status" advises, the least tried first.
 func (a *simApp) followRemedy(tried map[string]int) {
-	if a.copyCommands() != nil {
+	if a.advisesMove() {
 		a.followCopyRemedy()
 		return
 	}

@@ -55,6 +55,8 @@ func TestStories(t *testing.T) {
 type story struct {
 	*world
 	isDown bool
+	// copiesUntilDeath, if not 0, is how many volumes the next "holdfast start --move-data" finishes.
+	copiesUntilDeath int
 	// shown are the problems after the previous step.
 	shown []string
 }
@@ -81,7 +83,6 @@ func (s *story) step(_ *testing.T, d *datadriven.TestData) string {
 
 // do runs one command.
 func (s *story) do(line string) {
-	s.host.advanceFileClock()
 	switch words := strings.Fields(line); {
 	case words[0] == "install":
 		s.install(words[1], words[2:])
@@ -96,6 +97,8 @@ func (s *story) do(line string) {
 		s.app(words[0]).writeFile(words[2])
 	case strings.TrimSpace(line) == "follow the remedy":
 		s.followRemedy()
+	case strings.HasPrefix(line, "the next move dies after "):
+		s.copiesUntilDeath, _ = strconv.Atoi(words[5])
 	case strings.TrimSpace(line) == "the agent dies":
 		s.isDown = true
 		s.killAgent()
@@ -136,13 +139,10 @@ func (s *story) install(name string, fields []string) {
 	a.writeFile("table")
 }
 
-// followRemedy runs the commands that "holdfast status" prints for a copy.
+// followRemedy runs the command that "holdfast status" prints for a move.
 func (s *story) followRemedy() {
-	commands := s.apps[0].copyCommands()
-	s.apps[0].require(commands != nil, "a remedy has commands")
-	for _, command := range commands {
-		s.do(command)
-	}
+	s.apps[0].require(s.apps[0].advisesMove(), "a remedy has the command")
+	s.holdfast("start", []string{s.apps[0].name, "--move-data"})
 }
 
 // holdfast runs a command of the node, and shows its error.
@@ -155,6 +155,8 @@ func (s *story) holdfast(verb string, args []string) {
 		s.isDown = false
 		s.startAgent()
 		return
+	case "restore":
+		s.holdfast("stop", args)
 	}
 
 	name, workload, isWorkload := strings.Cut(args[0], "/")
@@ -167,6 +169,11 @@ func (s *story) holdfast(verb string, args []string) {
 			return c.StartWorkload(ctx, name, object)
 		case verb == "start" && slices.Contains(args, "--without-data"):
 			return c.StartWithoutData(ctx, name)
+		case verb == "start" && slices.Contains(args, "--move-data"):
+			defer func() { s.copiesUntilDeath = 0 }()
+			return s.moveData(ctx, c, name, s.copiesUntilDeath)
+		case verb == "restore":
+			return c.StartAfterRestore(ctx, name)
 		case verb == "rollback":
 			number, _ := strconv.Atoi(args[len(args)-1]) // 0 if there is no number
 			_, err := c.RollBack(ctx, name, number)

@@ -68,21 +68,6 @@ func (h *storyHost) say(format string, args ...any) {
 	h.lines = append(h.lines, text)
 }
 
-// advanceFileClock returns once a new file is evidently newer than all existing files. The simulated time does not apply
-// to files, and the kernel's clock for them is coarse.
-func (h *storyHost) advanceFileClock() {
-	now := func() time.Time {
-		name := filepath.Join(h.root, "clock")
-		testkit.Must(h.t, os.WriteFile(name, []byte("tick"), 0o600))
-		info, err := os.Stat(name)
-		testkit.Must(h.t, err)
-		return info.ModTime()
-	}
-	for start := now(); now().Sub(start) < 2*time.Millisecond; {
-		continue
-	}
-}
-
 // unmount leaves an empty mount point, whose disk the kubelet knows to be missing.
 func (h *storyHost) unmount(dir string) {
 	testkit.Must(h.t, os.Rename(dir, dir+".disk"))
@@ -314,7 +299,7 @@ func (a *simApp) writeFile(name string) {
 	}
 	for _, volume := range p.Spec.Volumes {
 		if _, dir := a.w.host.dirOf(volume); dir != "" {
-			testkit.WriteFile(a.w.t, filepath.Join(dir, name), dir) // The sizes differ, so that no volume looks like a copy.
+			testkit.WriteFile(a.w.t, filepath.Join(dir, name), dir)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (c *Controller) Resume(ctx context.Context, name string) error {
 		if !a.isPaused() {
 			return a.checkRunning()
 		}
-		return c.start(ctx, a)
+		return c.start(ctx, a, false)
 	})
 }
 
@@ -68,12 +68,24 @@ func (c *Controller) revertDrift(ctx context.Context, a *application) error {
 // Start undoes Stop, also one that is in progress or has failed. A pending edit passes its checks first. The
 // active revision passes only that of its data, in stoppeddata.go: the other checks protect serving pods, and
 // a hold would keep down the workloads that can start. A pod that cannot start reports its own cause.
+//
+// With Start, the owner says that the data which a held edit needs has been copied during the stop.
 func (c *Controller) Start(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
 		a.cancelStop()
-		return c.start(ctx, a)
+		return c.start(ctx, a, true)
 	})
 }
+
+// StartAfterRestore is Start for a command that has stopped the application for its own purpose. It releases no edit.
+func (c *Controller) StartAfterRestore(ctx context.Context, name string) error {
+	return c.with(ctx, name, func(ctx context.Context, a *application) error {
+		a.cancelStop()
+		return c.start(ctx, a, false)
+	})
+}
+
+var errNoSource = errors.New(`its files are invalid, missing or still being written; see "holdfast status"`)
 
 // StartWithoutData is Start for an owner who gives data up. The workloads start although their data is gone, and
 // the pending edit is applied although it starts them on empty volumes. All other checks still apply.
@@ -84,10 +96,10 @@ func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
 		source := c.facts(a).Source
 		if source == "" {
-			return errors.New(`its files are invalid, missing or still being written; see "holdfast status"`)
+			return errNoSource
 		}
 		a.cancelStop()
-		if err := c.start(ctx, a); err != nil {
+		if err := c.start(ctx, a, false); err != nil {
 			return err
 		}
 		a.Data = a.Data.Release()
@@ -99,8 +111,8 @@ func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 	})
 }
 
-// start ends any suspension.
-func (c *Controller) start(ctx context.Context, a *application) error {
+// start ends any suspension. confirmsCopy is set for a plain "holdfast start".
+func (c *Controller) start(ctx context.Context, a *application, confirmsCopy bool) error {
 	if a.run == following {
 		return nil
 	}
@@ -109,7 +121,9 @@ func (c *Controller) start(ctx context.Context, a *application) error {
 			return err
 		}
 	}
+	wasStopped := a.run == stopped || a.run == awaitingData || len(a.StoppedWorkloads) > 0
 	return c.enter(a, confirming, func(r *revision.Record) {
+		r.StartedByOwner = r.StartedByOwner || (confirmsCopy && wasStopped)
 		r.StoppedWorkloads = nil
 		r.PausedByOwner = false
 	})

@@ -14,6 +14,7 @@
 //	upload        one run of the scheduled backup, with its check and its retention
 //	offsite       the agent's schedule of those runs, their status and their problems
 //	restore       restores a node, an application or claims; volume import; the undo
+//	datamove      holdfast start --move-data
 //
 // They share what a backup is:
 //

@@ -19,21 +19,20 @@ import (
 // atOnce spares the revisions of an application the minute of their trial.
 func atOnce(docs string) string { return annotated(docs, `holdfast.dev/wait: "false"`) }
 
-// copyData runs the commands with which the remedy of a held edit copies the data.
+// copyData runs the command with which the remedy of a held edit moves the data.
 func (n *node) copyData(object string) {
 	n.t.Helper()
-	n.mustShell(n.copyScript(object))
+	n.mustShell(n.moveCommand(object))
 }
 
-func (n *node) copyScript(object string) string {
+func (n *node) moveCommand(object string) string {
 	n.t.Helper()
 	remedy := string(n.awaitProblem(health.ManifestNotApplied, object).Hint)
-	remedy, _, _ = strings.Cut(remedy, "; or, to start without")
-	match := regexp.MustCompile(`to copy the data, run "(.*)"`).FindStringSubmatch(remedy)
+	match := regexp.MustCompile(`"([^"]* --move-data)"`).FindStringSubmatch(remedy)
 	if match == nil {
-		n.t.Fatalf("the remedy %q copies nothing", remedy)
+		n.t.Fatalf("the remedy %q moves nothing", remedy)
 	}
-	return strings.ReplaceAll(match[1], `", "`, "\n")
+	return match[1]
 }
 
 // awaitNote waits until a Deployment reads the file /data/note.
@@ -49,7 +48,7 @@ func (n *node) wantNothingLeftBehind(object string) {
 	}
 }
 
-// TestMoveOfADirectory moves the host directory of an application, first with cp and then with mv.
+// TestMoveOfADirectory moves the host directory of an application, first by the remedy and then with mv.
 func TestMoveOfADirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -175,7 +174,7 @@ func TestMoveOnAFullNode(t *testing.T) {
 
 	write("pg")
 	n.awaitState("db", "Held", "empty claim")
-	remedy := n.copyScript("pg")
+	remedy := n.moveCommand("pg")
 	n.wantOutput(n.holdfast("stop", "db"), "this stop frees none")
 	n.stopAgent()
 	n.up()
@@ -203,12 +202,6 @@ func TestMoveOfAClaim(t *testing.T) {
 
 	n.write("db.yaml", strings.ReplaceAll(original, "name: db", "name: db, namespace: home")+"---\n{apiVersion: v1, kind: Namespace, metadata: {name: home}}\n")
 	n.awaitState("db", "Held", "empty claim home/db")
-
-	// An early copy releases nothing, and the remedy replaces it.
-	_, commands, _ := strings.Cut(string(n.awaitProblem(health.ManifestNotApplied, "db").Hint), `"holdfast stop db", "`)
-	commands, _, _ = strings.Cut(commands, `", "holdfast start db"`)
-	n.mustShell(strings.ReplaceAll(commands, `", "`, "\n"))
-	n.awaitState("db", "Held", "cannot be a complete copy")
 	n.copyData("db")
 	n.awaitNote("home", "db")
 	n.wantNothingLeftBehind("db")

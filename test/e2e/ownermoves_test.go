@@ -74,7 +74,7 @@ func (o *owner) verifyMove(a *ownerApp, uploads ...string) {
 	}
 }
 
-// moveByCopy edits both volumes, begins to copy while the server runs, and then follows the remedy once.
+// moveByCopy edits both volumes, begins to copy while the server runs, and then follows the remedy.
 func (o *owner) moveByCopy() {
 	o.withTwoVolumes(true, func(a *ownerApp, disks string) {
 		name := o.nameOf(a)
@@ -87,10 +87,12 @@ func (o *owner) moveByCopy() {
 		testkit.WriteFile(o.t, a.HostPath+"/PG_VERSION", "unfinished")
 		o.mustShell("cp -a " + oldUploads + " " + a.Uploads)
 		o.holdfast("restart") // the agent
-		o.awaitState(name, "Held", "cannot be a complete copy")
+		o.awaitState(name, "Held", "not known to be a complete copy")
 		o.verifyRecords(a)
 		o.upload(a, "late")
 
+		o.fails(o.moveCommand(name), "has files that no earlier move has left there")
+		testkit.Must(o.t, os.RemoveAll(disks+"/new"))
 		o.copyData(name)
 		o.verifyMove(a, "early", "late")
 	})

@@ -3,37 +3,31 @@
 //	Where the same image had data at a path, an edit is held if that path would get an empty volume, or if it
 //	is a declared VOLUME that would get none.
 //
-// A volume that contains nothing but the old directory counts as empty. Any other switch or removal of a data mount is
-// applied, with a warning that it leaves data behind. The rule uses only what the owner has declared and what the node
-// can see: a database cannot be recognized.
+// Any other switch or removal of a data mount is applied, with a warning that it leaves data behind. The rule uses only
+// what the owner has declared and what the node can see: a database cannot be recognized, and neither can a good copy.
 //
 // # Example
 //
 // PostgreSQL has its files in the claim db. The owner edits the Deployment to mount the directory /srv/db instead. The
 // columns on the right are what the application's record has after each step; see [History] and package datastate.
 //
-//	step                              result of the check      Awaited   Stopped   LeftBehind
+//	step                              result of the check      Awaited   LeftBehind
 //	1. the owner edits the file       held: /srv/db is empty   /srv/db
-//	2. cp, while PostgreSQL runs      held: it still writes    /srv/db
-//	3. holdfast stop db                                        /srv/db   claim db
-//	4. cp again; holdfast start db    applied                  claim db            claim db, moved
-//	5. the owner undoes the edit      held: db is outdated     claim db            claim db, moved
+//	2. files appear in /srv/db        held: it still writes    /srv/db
+//	3. holdfast start --move-data     applied                  claim db  claim db, moved
+//	4. the owner undoes the edit      held: db is outdated     claim db  claim db, moved
 //
-// In step 2, /srv/db has files, and would pass the rule. Awaited remembers that it was empty, so its files are a copy
-// in progress. They release the edit only in step 4, when the old pod is gone and no file in the claim is newer than
-// its copy. From then on the claim is the outdated volume, so it is awaited in turn, and step 5 needs a copy back.
-//
-// Had the owner used mv in step 4 and mistyped the path, Stopped would show that the claim had files at the stop. The
-// old revision would then not start on the emptied claim.
+// In step 2, /srv/db has files, and would pass the rule. Awaited remembers that it was empty, so its files release
+// nothing. The hold ends with the command of step 3, or with a stop, a copy by hand and a start. From then on the claim
+// is the outdated volume, so it is awaited in turn, and step 4 needs a move back.
 //
 // # Files
 //
 //	moves.go        which containers no longer have which data; pure
 //	volumes.go      what is in a claim or a directory; dotfiles.go: when dotfiles are not data
-//	outdated.go     whether a volume is a copy, and whether that lacks a write
-//	names.go        whether a volume has the files of the old one at its top
-//	settings.go     which subdirectories the settings of an application name; pure
-//	datacheck.go    which moves are certain losses; copyremedy.go: the commands that prevent them
+//	datacheck.go    which moves are certain losses
+//	moveplan.go     what "holdfast start --move-data" copies, and the remedy of a loss
+//	arrival.go      whether the data has reached its new volume; names.go: which names a copy by hand lacks
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data; volatile.go: which data a reboot erases
 //
@@ -84,6 +78,11 @@ type History struct {
 	Down []manifest.Key
 	// LeftBehind are the volumes that recent edits have taken from a workload.
 	LeftBehind []LeftBehind
+	// Moves are the copies that "holdfast start --move-data" has begun since the application last ran.
+	Moves datastate.Moves
+	// StartedByOwner is set from the owner's start of a stopped application until it runs. That start says that a copy
+	// by hand is complete.
+	StartedByOwner bool
 
 	// Restores is set for a rollback, or for an edit that returns to a good revision, as "git revert" does. The program
 	// has worked on those volumes, so an empty one holds the edit only if it is awaited or its data has been moved away.
@@ -97,6 +96,8 @@ type History struct {
 	NeverWorked bool
 	// WithoutData is set by "holdfast start --without-data". A loss then causes neither a hold nor a warning.
 	WithoutData bool
+	// PlansMove is set by "holdfast start --move-data". A loss then causes no hold, so that all other checks run.
+	PlansMove bool
 
 	// Digest returns the digest that an image of the new version is pinned to, or "". The VOLUME directories of that
 	// image count, and not those of whatever its tag names now.
@@ -115,6 +116,7 @@ func (h History) NamesOf(image rollout.Image) []string {
 type change struct {
 	rollout.Edit
 	History
+	snapshot *rollout.Snapshot
 }
 
 // A Result says what an edit does to the data of its application.
@@ -131,6 +133,10 @@ type Result struct {
 	Vacated bool
 	// MovedAway are the old volumes whose files are now only in their replacements. A return to them would be held.
 	MovedAway []poddata.Location
+	// Copies are the old and the new volumes of the complete moves that have left a copy in the old volume.
+	Copies []poddata.Location
+	// Move is set if the edit has a loss, or for [History.PlansMove].
+	Move MovePlan
 }
 
 // A loss is a path at which a container would certainly start without the data that its image had there.
@@ -148,7 +154,7 @@ func (l loss) target() poddata.Location { return l.to.dataAt(l.path) }
 
 // Check checks an edit. It finds no VOLUME in an image that has not been pulled.
 func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History) (Result, error) {
-	e := change{edit, history}
+	e := change{Edit: edit, History: history}
 	moves := movesBetween(e.lastStarted(), containersOf(e.After...))
 	if len(moves) == 0 && len(e.LeftBehind) == 0 {
 		return Result{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
@@ -157,7 +163,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 	if err != nil {
 		return Result{}, err
 	}
-	snapshot, err := c.Cluster.Snapshot(ctx)
+	e.snapshot, err = c.Cluster.Snapshot(ctx)
 	if err != nil {
 		return Result{}, err
 	}
@@ -176,12 +182,11 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			source = m.data()
 		}
 		old := volumes.inspect(ctx, source)
-		if !e.hadData(m, old, snapshot) {
+		if !e.hadData(m, old) {
 			continue
 		}
 
-		isLive := old != absent && snapshot.MayWrite(m.from.id.workload) && !slices.Contains(e.Down, m.from.id.workload)
-		lost, err := volumes.lossOf(ctx, e, m, isLive)
+		lost, err := volumes.lossOf(ctx, e, m)
 		if err != nil {
 			return Result{}, err
 		}
@@ -189,17 +194,17 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			continue
 		}
 		losses = append(losses, lost...)
-		isComplete := false
-		if len(lost) == 0 && old != absent {
-			switched = append(switched, m)
-			m.isMoved, isComplete = volumes.hasArrived(ctx, e, m, isLive)
-		}
-		if len(lost) == 0 && m.isMovedAway(old) {
-			found.MovedAway = append(found.MovedAway, source)
-		}
-		m.isQuiet = (old == emptyDir || isComplete) && !volumes.keepsDotfiles(ctx, source)
-		if len(lost) == 0 && (m.isQuiet || old == absent) { // otherwise the old volume gets a warning anyway
-			m.lacks = volumes.lackedName(ctx, e, m)
+		if len(lost) == 0 {
+			m.arrival = volumes.arrivalOf(ctx, e, m, old)
+			if m.isMovedAway(old) {
+				found.MovedAway = append(found.MovedAway, source)
+			}
+			if !old.isEmpty() {
+				switched = append(switched, m)
+			}
+			if !old.isEmpty() && m.isQuiet {
+				found.Copies = append(found.Copies, m.data(), m.to[0].dataAt(m.path))
+			}
 		}
 		found.Vacated = found.Vacated || old == absent
 		if old != absent || m.lacks != "" {
@@ -213,8 +218,11 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 			found.Awaited = append(slices.Clip(found.Awaited), l.target())
 		}
 	}
-	if len(losses) > 0 {
-		remedy := found.editRemedy() + volumes.copyRemedy(ctx, e, snapshot, losses, switched) + "; " + WithoutDataRemedy(e.Application)
+	if len(losses) > 0 || e.PlansMove {
+		found.Move = volumes.planMoves(ctx, e, losses, switched)
+	}
+	if len(losses) > 0 && !e.PlansMove {
+		remedy := found.editRemedy() + found.Move.remedy(e.Application) + "; " + WithoutDataRemedy(e.Application)
 		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, e, losses), remedy)}
 	}
 	found.LeftBehind = e.leftBehind(left, isSame)
@@ -248,21 +256,21 @@ func (e change) lastStarted() []container {
 
 // hadData reports whether a move concerns any data, given the present contents. An empty directory does not prove
 // the contrary: Redis writes its first file when it stops, and the owner may have moved the files already.
-func (e change) hadData(m move, old contents, s *rollout.Snapshot) bool {
+func (e change) hadData(m move, old contents) bool {
 	switch {
-	case s.WaitsForData(m.from.id.workload):
+	case e.snapshot.WaitsForData(m.from.id.workload):
 		return false // it is a copy, and the data is its original's
 	case m.isInner:
 		return old == filledDir || old == nonDir
-	case e.HasFailed && !s.HasReadyPod(m.from.id.workload):
+	case e.HasFailed && !e.snapshot.HasReadyPod(m.from.id.workload):
 		return !e.NeverWorked && !old.isEmpty()
 	default:
 		return true
 	}
 }
 
-// lossOf returns the loss that a move causes, or none. isLive says whether the old pod may still write its data.
-func (s *volumeView) lossOf(ctx context.Context, e change, m move, isLive bool) ([]loss, error) {
+// lossOf returns the loss that a move causes, or none.
+func (s *volumeView) lossOf(ctx context.Context, e change, m move) ([]loss, error) {
 	var losses []loss
 	for _, to := range m.to {
 		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
@@ -280,7 +288,7 @@ func (s *volumeView) lossOf(ctx context.Context, e change, m move, isLive bool) 
 			paths = slices.Insert(paths, 0, m.path)
 		}
 		i := slices.IndexFunc(paths, func(at string) bool {
-			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(declared, at), isLive)
+			return s.startsWithout(ctx, e, loss{from: m.from, to: to, path: at}, slices.Contains(declared, at))
 		})
 		if i < 0 {
 			return nil, nil
@@ -293,7 +301,7 @@ func (s *volumeView) lossOf(ctx context.Context, e change, m move, isLive bool) 
 func isScaledToZero(d manifest.Document) bool { return rollout.ReplicasOf(d) == 0 }
 
 // startsWithout reports whether a possible loss is certain.
-func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDeclared, isLive bool) bool {
+func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDeclared bool) bool {
 	old, now := l.from.mountAt(l.path), l.to.mountAt(l.path)
 	// The program certainly looks at a VOLUME, even if that is now only a part of the volume.
 	isPart := isDeclared && now.Location != "" && now.Path != l.path && !now.PerPod && !old.PerPod
@@ -308,47 +316,15 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 		return isDeclared && !e.Restores
 	case s.isSame(ctx, now.Location, old.Location), e.mayCopy(l):
 		return false
-	case s.nestedDir(ctx, e, l) != "":
-		return true
-	case isAwaited && (isLive || s.compare(ctx, l.source(), l.target(), lacksWrite)):
+	case e.isConfirmed(l.from) && s.isCopied(ctx, e, l):
+		return false
+	case isAwaited && !s.isCopiedByHand(ctx, e, l):
 		return true
 	case e.Restores && !isAwaited && !wasMoved:
 		return s.inspectMount(ctx, now) == absent
 	default:
 		return s.inspectMount(ctx, now).isEmpty()
 	}
-}
-
-// hasArrived reports whether the data of a move that is not held has been copied or moved to its new volume, and
-// whether the node has seen that no write is missing there. It cannot see that of a network volume, or of a volume that
-// is too large to compare.
-func (s *volumeView) hasArrived(ctx context.Context, e change, m move, isLive bool) (isMoved, isComplete bool) {
-	switch l, ok := m.continued(); {
-	case !ok, l.target() == "", s.inspect(ctx, l.target()).isEmpty(), e.mayCopy(l):
-		return false, false
-	case s.isAwaited(e, l.target()):
-		// The copy has released the edit.
-		return !isLive, !isLive && s.compare(ctx, l.source(), l.target(), hasEveryWrite)
-	case e.Table[l.source()].WasEmptied():
-		return true, false // the new volume has nothing of what the program has written since its start
-	case s.inspect(ctx, l.source()) == emptyDir:
-		isMoved = e.Table[l.source()].IsWatched()
-	default:
-		isMoved = s.compare(ctx, l.source(), l.target(), hasEveryFile)
-	}
-	return isMoved, isMoved && !isLive
-}
-
-// isVacated reports whether the old volume of a loss no longer exists, or has been emptied since the stop.
-func (s *volumeView) isVacated(ctx context.Context, e change, l loss) bool {
-	volume := l.from.mountAt(l.path).Location
-	found := s.inspect(ctx, volume)
-	return found == absent || (found == emptyDir && e.Table[volume].IsWatched())
-}
-
-// isAwaited reports whether a location is in one of [History.Awaited], under any name.
-func (s *volumeView) isAwaited(e change, l poddata.Location) bool {
-	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
 }
 
 // isDataVolume reports false for no mount, and for that of a ConfigMap, a Secret and the like.
@@ -396,15 +372,16 @@ func (s *volumeView) describe(ctx context.Context, e change, losses []loss) stri
 	for _, l := range losses {
 		now := l.to.mountAt(l.path)
 		effect := fmt.Sprintf("would start on the empty %s at %s", l.target(), l.path)
-		switch nested := s.nestedDir(ctx, e, l); {
+		switch {
 		case !isDataVolume(now):
 			effect = fmt.Sprintf("would have no volume at %s, which its image declares as a VOLUME", l.path)
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
-		case nested != "":
-			effect = fmt.Sprintf("would start on %s at %s, where the files are one level too deep, in the subdirectory %q", l.target(), l.path, nested)
-		case !s.inspect(ctx, l.target()).isEmpty():
-			effect = fmt.Sprintf("would start on %s at %s, whose files cannot be a complete copy unless you finish it after the old pod has stopped", l.target(), l.path)
+		case s.inspect(ctx, l.target()).isEmpty():
+		case e.Table[l.target()].HasCopy:
+			effect = fmt.Sprintf("would start on the outdated copy in %s at %s", l.target(), l.path)
+		default:
+			effect = fmt.Sprintf("would start on %s at %s, whose files are not known to be a complete copy", l.target(), l.path)
 		}
 
 		source := fmt.Sprint("while its data is in ", l.source())

@@ -38,13 +38,6 @@ func visibleAmong(left []LeftBehind) (data []poddata.Location) {
 	return data
 }
 
-// keepsDotfiles reports whether a location counts as empty although it has dotfiles. The program may need those, so
-// leaving them behind causes a warning.
-func (s *volumeView) keepsDotfiles(ctx context.Context, l poddata.Location) bool {
-	dir, isOnHost := s.dirs.Resolve(l).HostPath()
-	return isOnHost && s.inspect(ctx, l) == emptyDir && s.checker.inspectDir(ctx, dir) == filledDir
-}
-
 // hasOnlyDotfiles reports whether a location is known to be a directory without visible entries.
 func (s *volumeView) hasOnlyDotfiles(ctx context.Context, l poddata.Location) bool {
 	name, isOnHost := s.dirs.Resolve(l).HostPath()

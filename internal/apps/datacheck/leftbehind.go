@@ -25,7 +25,7 @@ type LeftBehind struct {
 	Since  time.Time        `json:"since"`
 	// Moved is set if Data has been copied or moved to the volume that replaces it, so that a return is a move too.
 	Moved bool `json:"moved,omitempty"`
-	// Quiet is set if the entry needs no warning: the move has lost no write, or Data has no file.
+	// Quiet is set if the entry needs no warning: Data was copied during a stop, or has no file.
 	Quiet bool `json:"quiet,omitempty"`
 	// Visible is set if Data had visible entries at a stop, so that its dotfiles alone are not the data.
 	Visible bool `json:"visible,omitempty"`
@@ -60,8 +60,8 @@ func (l LeftBehind) Remedy(table datastate.Table) shellword.Remedy {
 			"otherwise nothing is needed, and " + end
 	case l.Moved && table[l.Data].WasEmptied():
 		return "that directory has only what the pods have written since it was emptied; save that if you need it; " + end
-	case l.Moved && l.Visible:
-		return "check that the new volume has all files, also the dotfiles, which * does not match; " + end
+	case l.Moved:
+		return "unless you copied it while the application was stopped, the new volume lacks the latest writes; if you did, nothing is needed, and " + end
 	default:
 		return "if that is a mistake, save what the pods have written since, and undo the edit; otherwise nothing is needed, and " + end
 	}

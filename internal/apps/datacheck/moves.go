@@ -114,9 +114,7 @@ type move struct {
 	isInner bool
 	// to has the successor. It is empty if the edit removes the container, and has several if a rename is ambiguous.
 	to []container
-	// The other fields are for [LeftBehind].
-	isMoved, isQuiet bool
-	lacks            string
+	arrival
 }
 
 // continued returns the possible loss of a move after which exactly one container runs the same image.

@@ -3,19 +3,20 @@ package datacheck
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
 )
 
-// A new volume with files need not have the program's files: if its destination exists, "mv old new" creates new/old.
+// A copy by hand need not have the program's files at its top: if its destination exists, "mv old new" creates new/old.
 // Nothing is left to compare the new volume with then, so a stop records some names from the top of each volume.
 
 // maxListed bounds the read of a directory, whose size a pod chooses. maxSampled bounds the record.
@@ -31,16 +32,28 @@ func (s *volumeView) topNames(ctx context.Context, l poddata.Location) []string 
 	return names
 }
 
-func listNames(name string) []string {
+// listNames omits sockets, which tar does not copy.
+func listNames(name string) (names []string) {
 	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil
 	}
 	defer dir.Close()
 
-	names, _ := dir.Readdirnames(maxListed) // The names before an error will do.
+	entries, _ := dir.ReadDir(maxListed) // The entries before an error will do.
+	for _, entry := range entries {
+		if entry.Type() != fs.ModeSocket && !isNeverData(entry.Name()) {
+			names = append(names, entry.Name())
+		}
+	}
 	slices.Sort(names)
-	return filter(names, func(entry string) bool { return entry != lostAndFound })
+	return names
+}
+
+// isNeverData reports whether a name at the top of a volume is the filesystem's or the node's. The node's are the
+// trash, and what an interrupted copy has written.
+func isNeverData(name string) bool {
+	return name == lostAndFound || strings.HasPrefix(name, ".holdfast-")
 }
 
 // sampleNames returns the names by which the files of a location can be recognized. It prefers those that * matches, and
@@ -53,12 +66,13 @@ func (s *volumeView) sampleNames(ctx context.Context, l poddata.Location) []stri
 	return names[:min(len(names), maxSampled)]
 }
 
-// formerNames returns some names that a location had at the stop, or else has now.
-func (s *volumeView) formerNames(ctx context.Context, table datastate.Table, l poddata.Location) []string {
-	if names := table[l].Contents.Names.List(); len(names) > 0 {
-		return names
-	}
-	return s.sampleNames(ctx, l)
+// formerNames returns the names that the old volume of a move had at the stop or has now, except a name that leads
+// to the new volume.
+func (s *volumeView) formerNames(ctx context.Context, e change, l loss) []string {
+	names := slices.Concat(e.Table[l.source()].Contents.Names.List(), s.topNames(ctx, l.source()))
+	slices.Sort(names)
+	source, target := s.dirs.Resolve(l.source()), s.dirs.Resolve(l.target())
+	return filter(slices.Compact(names), func(name string) bool { return !source.Join(name).Contains(target) })
 }
 
 // lackedNames returns the names that are known to be missing in a directory.
@@ -74,64 +88,4 @@ func (s *volumeView) lackedNames(ctx context.Context, l poddata.Location, names 
 		}), nil
 	})
 	return lacked
-}
-
-// nestedDir returns the name of the old directory of a loss if the new volume contains that and nothing else, or "".
-//
-// It returns "" where the program may look in that subdirectory: at a return to a good revision, and if the
-// application names it, as in PGDATA. It also does so for a switch to the directory's parent, which has moved nothing.
-func (s *volumeView) nestedDir(ctx context.Context, e change, l loss) string {
-	source, target := s.dirs.Resolve(l.source()), s.dirs.Resolve(l.target())
-	dir, isOnHost := source.HostPath()
-	if !isOnHost || e.Restores || target.Contains(source) {
-		return ""
-	}
-	name := path.Base(dir)
-	nested := target.Join(name)
-	if !slices.Equal(s.topNames(ctx, target), []string{name}) || s.inspect(ctx, nested) != filledDir {
-		return ""
-	}
-	former := s.formerNames(ctx, e.Table, l.source())
-	if len(e.namedSubdirs(l.path, []string{name}, former)) > 0 {
-		return ""
-	}
-
-	var isOldDir bool
-	switch {
-	case len(former) == 0:
-		isOldDir = s.inspect(ctx, l.source()) == absent
-	case slices.Equal(former, []string{name}):
-		// The old directory had just such a subdirectory itself, so a slip shows one level further down.
-		isOldDir = slices.Equal(s.topNames(ctx, nested), former)
-	default:
-		isOldDir = len(s.lackedNames(ctx, nested, former)) < len(former)
-	}
-	if !isOldDir {
-		return ""
-	}
-	return name
-}
-
-// lackedName returns a name that the old volume of a move had and that the new one does not have, or "". The name may
-// also be in a subdirectory that the application names. While the old volume has its files, the owner may have left some
-// out of a copy, so all of them must be missing.
-func (s *volumeView) lackedName(ctx context.Context, e change, m move) string {
-	l, ok := m.continued()
-	if !ok || e.WithoutData || e.mayCopy(l) {
-		return ""
-	}
-	former := s.formerNames(ctx, e.Table, l.source())
-	lacked := s.lackedNames(ctx, l.target(), former)
-	if len(lacked) == 0 {
-		return ""
-	}
-	for _, name := range e.namedSubdirs(l.path, s.topNames(ctx, l.target()), former) {
-		if dir := l.target().Join(name); s.inspect(ctx, dir) == filledDir {
-			lacked = s.lackedNames(ctx, dir, lacked)
-		}
-	}
-	if len(lacked) == 0 || (len(lacked) < len(former) && !s.inspect(ctx, l.source()).isEmpty()) {
-		return ""
-	}
-	return lacked[0]
 }

@@ -17,7 +17,9 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -55,6 +57,8 @@ type volumeView struct {
 	// live are the claims in the API. claims has the new ones too, and names the volume that each will get.
 	live, claims map[types.NamespacedName]*v1.PersistentVolumeClaim
 	dirs         poddata.Directories
+	// liveVolumes are the names of the PersistentVolumes in the API.
+	liveVolumes sets.Set[string]
 	// hadVisible are the locations that count as empty if they have only dotfiles.
 	hadVisible []poddata.Location
 }
@@ -86,7 +90,9 @@ func (c *Checker) readVolumes(ctx context.Context, docs []manifest.Document) (*v
 			volumes[volume.Name].Status.Phase = v1.VolumeAvailable
 		}
 	}
+	s.liveVolumes = sets.New[string]()
 	for _, volume := range volumeList.Items {
+		s.liveVolumes.Insert(volume.Name)
 		volumes[volume.Name] = &volume
 	}
 	var defaultClass *string
@@ -121,6 +127,7 @@ func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentV
 			add(obj.Name, *obj)
 		case *appsv1.StatefulSet:
 			for _, template := range obj.Spec.VolumeClaimTemplates {
+				template.Labels = labels.Merge(template.Labels, obj.Spec.Selector.MatchLabels) // as its controller does
 				for replica := range rollout.SpecsOf(d) {
 					add(template.Name+"-"+poddata.ReplicaName(obj, int32(replica)), template)
 				}
@@ -236,7 +243,7 @@ func (c *Checker) inspectDir(ctx context.Context, name string) contents {
 	return found
 }
 
-// readDir counts a directory as empty if it has no more than a new filesystem has.
+// readDir counts a directory as empty if it has only the names of [isNeverData].
 func readDir(name string) contents {
 	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	switch {
@@ -249,11 +256,12 @@ func readDir(name string) contents {
 	}
 	defer dir.Close()
 
-	switch names, err := dir.Readdirnames(2); {
-	case errors.Is(err, io.EOF), slices.Equal(names, []string{lostAndFound}):
-		return emptyDir
-	case err != nil:
+	const namesPerRead = 8
+	switch names, err := dir.Readdirnames(namesPerRead); {
+	case err != nil && !errors.Is(err, io.EOF):
 		return unknown
+	case len(names) < namesPerRead && len(filter(names, isNeverData)) == len(names):
+		return emptyDir
 	default:
 		return filledDir
 	}

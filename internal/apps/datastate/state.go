@@ -5,6 +5,7 @@
 //	state.go    the states of one location, and their transitions
 //	table.go    which locations a stop, a start, an edit or a rollback concerns
 //	gone.go     when the absence of data keeps an application from starting
+//	move.go     the progress of "holdfast start --move-data"
 //	stored.go   the form of a table on disk
 package datastate
 
@@ -41,7 +42,7 @@ const (
 	MovedAway
 )
 
-// An Entry is the state of one location, with two marks. The marks outlast changes of the state, so each can occur in
+// An Entry is the state of one location, with three marks. The marks outlast changes of the state, so each can occur in
 // any state: a directory that was moved away is awaited if the owner undoes the edit, and the warning of an emptied
 // directory outlasts "holdfast down".
 type Entry struct {
@@ -52,6 +53,9 @@ type Entry struct {
 	// Awaited is set if the location needs a fresh copy of the data before an edit may switch to it, even if it has
 	// files. It is the destination of a held edit, or a move or a rollback has left it.
 	Awaited bool
+	// HasCopy is set once a complete move has copied the data to the location or from it, until a good revision runs
+	// on it. Only with this mark may a later move put the location's files into the trash.
+	HasCopy bool
 	// Emptied is set if a workload has started although the directory was emptied during its stop.
 	Emptied Warning
 }
@@ -102,9 +106,11 @@ type (
 	// settle: no rollback can return to the revision from before that edit.
 	settle struct{}
 
-	// await and arrive set and clear the mark Awaited, and warn sets or clears the mark Emptied.
+	// await and arrive set and clear the mark Awaited, and copied and use the mark HasCopy. warn sets or clears Emptied.
 	await  struct{}
 	arrive struct{}
+	copied struct{}
+	use    struct{}
 	warn   struct{ warning Warning }
 )
 
@@ -136,6 +142,10 @@ func (e Entry) next(happened event) Entry {
 		e.Awaited = true
 	case arrive:
 		e.Awaited = false
+	case copied:
+		e.HasCopy = true
+	case use:
+		e.HasCopy = false
 	case warn:
 		e.Emptied = happened.warning
 	}

@@ -15,6 +15,7 @@ type Stored struct {
 	Visible   []poddata.Location `json:"visibleData,omitempty"`
 	MovedAway []poddata.Location `json:"movedAway,omitempty"`
 	Awaited   []poddata.Location `json:"awaitedStores,omitempty"`
+	Copies    []poddata.Location `json:"copiedData,omitempty"`
 	Emptied   []StoredWarning    `json:"emptiedData,omitempty"`
 	// Names has [Contents.Names] for the locations of Stopped. 0.10.0 and earlier releases ignore the key.
 	Names map[poddata.Location]Names `json:"stoppedNames,omitempty"`
@@ -29,6 +30,7 @@ type StoredWarning struct {
 // Stored returns the table as sorted lists.
 func (t Table) Stored() Stored {
 	s := Stored{Stopped: t.Watched(), Missed: t.in(Missed), Visible: t.Visible(), MovedAway: t.in(MovedAway), Awaited: t.Awaited()}
+	s.Copies = t.copies()
 	s.Names = map[poddata.Location]Names{}
 	for l, e := range t {
 		if e.Contents.Names != "" {
@@ -56,6 +58,6 @@ func (s Stored) Table() Table {
 		warnings[w.Data] = w.Warning
 	}
 
-	t := Table(nil).Stop(found).after(miss{}, s.Missed).after(moveAway{}, s.MovedAway).Await(s.Awaited)
+	t := Table(nil).Stop(found).after(miss{}, s.Missed).after(moveAway{}, s.MovedAway).Await(s.Awaited).NoteCopies(s.Copies...)
 	return t.update(emptied, func(l poddata.Location) event { return warn{warnings[l]} })
 }

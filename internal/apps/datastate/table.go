@@ -55,15 +55,29 @@ func (t Table) MovedFrom(good, active []manifest.Document) poddata.Location {
 // Await returns the table in which some more locations are awaited.
 func (t Table) Await(locations []poddata.Location) Table { return t.after(await{}, locations) }
 
+// NoteCopies returns the table in which some more locations have the mark HasCopy.
+func (t Table) NoteCopies(locations ...poddata.Location) Table { return t.after(copied{}, locations) }
+
+// Use returns the table once a revision with the given objects is good. Its locations have data that no other has.
+func (t Table) Use(objects []manifest.Document) Table {
+	copies := t.copies()
+	if len(copies) == 0 {
+		return t
+	}
+	return t.after(use{}, mountedBy(objects...).Intersection(sets.New(copies...)).UnsortedList())
+}
+
 // Arrive returns the table once the objects that the files define are applied, which ends the moves to their
 // locations. The other locations stay awaited: after a rollback or an undo the owner may make the same move again, and
-// the copy from the first attempt is then outdated.
+// the copy from the first attempt is then outdated. So does the old copy after a move to its parent or subdirectory.
 func (t Table) Arrive(objects []manifest.Document) Table {
 	awaited := t.Awaited()
 	if len(awaited) == 0 {
 		return t
 	}
-	return t.after(arrive{}, poddata.Directories{}.Shared(awaited, mountedBy(objects...).UnsortedList()))
+	mounted := mountedBy(objects...)
+	arrived := poddata.Directories{}.Shared(awaited, mounted.UnsortedList())
+	return t.after(arrive{}, slices.DeleteFunc(arrived, func(l poddata.Location) bool { return t[l].HasCopy && !mounted.Has(l) }))
 }
 
 // EndWarnings returns the table without the warnings that match.
@@ -92,6 +106,10 @@ func (t Table) Awaited() []poddata.Location {
 // Emptied returns the sorted locations that have the mark Emptied.
 func (t Table) Emptied() []poddata.Location {
 	return t.where(func(_ poddata.Location, e Entry) bool { return e.WasEmptied() })
+}
+
+func (t Table) copies() []poddata.Location {
+	return t.where(func(_ poddata.Location, e Entry) bool { return e.HasCopy })
 }
 
 func (t Table) in(state State) []poddata.Location {

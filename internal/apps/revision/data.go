@@ -15,6 +15,8 @@ import (
 // DataHistory returns what the checks of an edit need to know of the application's data.
 func (r *Record) DataHistory(application string) datacheck.History {
 	h := datacheck.History{Application: application, Table: r.Data, Awaited: r.Awaited(), Down: r.DownWorkloads, HasFailed: r.Phase == Failed}
+	h.Moves = r.Moves
+	h.StartedByOwner = r.StartedByOwner
 	h.NeverWorked = h.HasFailed && r.Fallback == nil
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind
@@ -54,6 +56,15 @@ func (r *Record) NoteStop(found datastate.Found, boot string) {
 	r.StoppedBoot = boot
 }
 
+// BeginMoves records the copies of "holdfast start --move-data". Their destinations are awaited, so that a start
+// applies the edit only once all are done.
+func (r *Record) BeginMoves(moves datastate.Moves) {
+	r.Moves = moves
+	for _, m := range moves {
+		r.Data = r.Data.Await([]poddata.Location{m.To})
+	}
+}
+
 // NoteBoot releases the data that a reboot since the stop may have erased.
 func (r *Record) NoteBoot(boot string) {
 	if r.StoppedBoot != "" && r.StoppedBoot != boot {
@@ -66,7 +77,7 @@ func (r *Record) NoteEdit(e rollout.Edit, found datacheck.Result) {
 	if r.Fallback == nil {
 		r.Data = r.Data.Settle()
 	}
-	r.Data = r.Data.Activate(e.After, found.MovedAway...)
+	r.Data = r.Data.Activate(e.After, found.MovedAway...).NoteCopies(found.Copies...)
 }
 
 // NoteRollback is NoteEdit for a rollback. The volumes that it leaves will lack what the restored revision writes, so
@@ -84,6 +95,7 @@ func (r *Record) ReviewData(f Facts, objects []manifest.Document) {
 	}
 	if r.Phase == Good {
 		r.Data = r.Data.Await(r.Active.movedFrom()) // The mark outlasts the warnings.
+		r.Data = r.Data.Use(objects)
 	}
 	if r.Active.Digest() == f.Source {
 		r.Data = r.Data.Arrive(objects)

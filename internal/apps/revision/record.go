@@ -124,6 +124,9 @@ type Record struct {
 	// DownWorkloads are the workloads that may have had data at "holdfast down". They still exist in the API, unlike
 	// after a stop, so the kubelet holds their pods until that data has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
+	// Moves and StartedByOwner are as in [datacheck.History]. Both end when a workload may run again.
+	Moves          datastate.Moves `json:"moves,omitempty"`
+	StartedByOwner bool            `json:"startedByOwner,omitempty"`
 
 	// The fields below concern images.
 

@@ -9,9 +9,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
@@ -24,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 // An Access is how a command reaches a node: through the agent of a running node, or directly, under the
@@ -189,4 +193,16 @@ func (a Access) Client() (kubernetes.Interface, error) {
 		return nil, err
 	}
 	return kubernetes.NewForConfig(config)
+}
+
+// AcceptContents tells the running node that the claim NAMESPACE/NAME did not start empty.
+func (a Access) AcceptContents(ctx context.Context, claim string) error {
+	client, err := a.Client()
+	if err != nil {
+		return err
+	}
+	namespace, name, _ := strings.Cut(claim, "/")
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "true"}}}`, lifecycle.AnnAcceptContents)
+	_, err = client.CoreV1().PersistentVolumeClaims(namespace).Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
 }

@@ -174,7 +174,7 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 	ctx, cancel := context.WithTimeout(ctx, nodeaccess.AgentTimeout)
 	defer cancel()
 	f.Progress.Step("starting application " + app.Name)
-	start := agent.StartApplication
+	start := agent.StartApplicationAfterRestore
 	if app.State == appstatus.Paused {
 		start = agent.StartApplicationPaused
 		for _, workload := range app.StoppedWorkloads {

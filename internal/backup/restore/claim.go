@@ -11,15 +11,12 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 // ClaimConfig says how a command treats claims of a node, which may be running or stopped.
@@ -286,7 +283,7 @@ func (f filling) applyImport(ctx context.Context, a nodeaccess.Access, plan *cla
 	}
 	if a.Running {
 		// The import has succeeded. Without the annotation, a warning with a remedy may appear.
-		_ = acceptContents(ctx, a, f.claims[0].name)
+		_ = a.AcceptContents(ctx, f.claims[0].name)
 	}
 	return markClaimsFinished(a.Node.Root, plan)
 }
@@ -305,18 +302,6 @@ func (f filling) warnOfExclusions(ctx context.Context, a nodeaccess.Access, plan
 		}
 	}
 	return nil
-}
-
-// acceptContents tells the node that a claim did not start empty.
-func acceptContents(ctx context.Context, a nodeaccess.Access, claim string) error {
-	client, err := a.Client()
-	if err != nil {
-		return err
-	}
-	namespace, name, _ := strings.Cut(claim, "/")
-	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "true"}}}`, lifecycle.AnnAcceptContents)
-	_, err = client.CoreV1().PersistentVolumeClaims(namespace).Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
-	return err
 }
 
 // plan checks the claims that have a volume, and returns the claims that have none as unbound.

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/datamove"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
@@ -105,7 +106,7 @@ func warnOfWaitingPods(cmd *cobra.Command, r *control.Report, target objectname.
 }
 
 func newStart(g *global) *cobra.Command {
-	var withoutData bool
+	var moveData, withoutData bool
 	cmd := &cobra.Command{
 		Use:   "start APP | WORKLOAD",
 		Short: "Start a stopped application or workload",
@@ -117,8 +118,12 @@ A workload does not start if its data has been moved away since the stop, and an
 edit is held if it would start a program on an empty volume. To give that data up,
 add --without-data. It applies to the present files only, and deletes nothing.
 
+With --move-data, the command checks the edit and the free space, stops the
+application, copies each volume that the edit changes, and applies the edit. The
+old volumes stay as they are. If the command is interrupted, run it again.
+
 To start the node, use "holdfast up".` + namesHelp,
-		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db\n  holdfast start cache --without-data",
+		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db\n  holdfast start shop --move-data\n  holdfast start cache --without-data",
 		Args:              applicationArgs(1),
 		ValidArgsFunction: g.completeWorkload,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -128,8 +133,15 @@ To start the node, use "holdfast up".` + namesHelp,
 			}
 
 			name := target.Application.Name
-			if withoutData && !target.IsApplication() {
-				return fmt.Errorf("--without-data applies to a whole application: run %q", shellword.Command("holdfast start", name).Flag("--without-data"))
+			for flag, isSet := range map[string]bool{"--move-data": moveData, "--without-data": withoutData} {
+				if isSet && !target.IsApplication() {
+					return fmt.Errorf("%s applies to a whole application: add it to %q", flag, shellword.Command("holdfast start", name))
+				}
+			}
+			if moveData {
+				if err := copyData(cmd, g, name); err != nil {
+					return err
+				}
 			}
 
 			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to start")
@@ -171,9 +183,24 @@ To start the node, use "holdfast up".` + namesHelp,
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&moveData, "move-data", false, "copy the data to the volumes of the pending edit, and apply that edit")
 	cmd.Flags().BoolVar(&withoutData, "without-data", false, "start, and apply the pending edit, even if a program gets an empty volume")
+	cmd.MarkFlagsMutuallyExclusive("move-data", "without-data")
 	addNamespaceFlag(cmd)
 	return cmd
+}
+
+// copyData stops an application, and copies the volumes that its pending edit moves.
+func copyData(cmd *cobra.Command, g *global, application string) error {
+	in, err := openAsRoot(cmd, g)
+	if err != nil {
+		return err
+	}
+	progress := newMeter(cmd.ErrOrStderr())
+	defer progress.endLine()
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	return datamove.Run(ctx, in, application, progress)
 }
 
 // openStoppable is openTarget for an application or one of its workloads.

@@ -23,9 +23,7 @@ func TestCopyKeepsMetadata(t *testing.T) {
 		to   string
 		copy func(from, to string) Copy
 	}{
-		"into a sibling":      {"new", func(from, to string) Copy { return Copy{From: from, Into: to} }},
-		"into a subdirectory": {"old/[p]hoto", func(from, to string) Copy { return Copy{From: from, Into: to} }},
-		"as another path":     {"new", func(from, to string) Copy { return Copy{From: from, As: to} }},
+		"as another path": {"new", func(from, to string) Copy { return Copy{From: from, As: to} }},
 		"to a reader": {"new", func(from, to string) Copy {
 			return Copy{From: from, Reader: shellword.Command("tar --acls --xattrs --xattrs-include='*' -xpC", to)}
 		}},
@@ -41,21 +39,6 @@ func TestCopyKeepsMetadata(t *testing.T) {
 				t.Errorf("the copy (-got +want):\n%s", diff)
 			}
 		})
-	}
-}
-
-func TestOmit(t *testing.T) {
-	dir := t.TempDir()
-	for _, name := range []string{"table", "new.partial/journal", "other/new/kept"} {
-		testkit.WriteFile(t, filepath.Join(dir, name), "")
-	}
-	testkit.Must(t, os.Mkdir(dir+"/new", 0o755))
-
-	run(t, Copy{From: dir, Into: dir + "/new", Omit: []string{dir + "/new.partial"}})
-	for name, want := range map[string]bool{"table": true, "other/new/kept": true, "new": false, "new.partial": false} {
-		if _, err := os.Stat(filepath.Join(dir, "new", name)); (err == nil) != want {
-			t.Errorf("%s: got %v, want it copied: %t", name, err, want)
-		}
 	}
 }
 

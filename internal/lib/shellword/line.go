@@ -52,13 +52,8 @@ func (l Line) Flag(name constant, value ...string) Line {
 }
 
 // Pipe returns the command that passes the output of l to next.
-func (l Line) Pipe(next Line) Line { return l.chain("|", next) }
-
-// And returns the command that runs next if l succeeds.
-func (l Line) And(next Line) Line { return l.chain("&&", next) }
-
-func (l Line) chain(operator string, next Line) Line {
-	next.head = l.String() + " " + operator + " " + next.head
+func (l Line) Pipe(next Line) Line {
+	next.head = l.String() + " | " + next.head
 	return next
 }
 

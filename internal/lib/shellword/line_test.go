@@ -23,7 +23,7 @@ func TestLine(t *testing.T) {
 		{Command("kubectl patch").Flag("-p", `{"a":"b"}`), `kubectl patch -p '{"a":"b"}'`},
 		{Command("cp", "/données", ""), `cp '/données' ''`},
 		{Command("kubectl delete", "pod", "--all", "b").Flag("-n", "a"), `kubectl delete pod -n a -- --all b`},
-		{Command("cat", "-a").Pipe(Command("tee", "-b")).And(Command("sync")), `cat -- -a | tee -- -b && sync`},
+		{Command("cat", "-a").Pipe(Command("tee", "-b")), `cat -- -a | tee -- -b`},
 		{Command("cat", "a\n'\u202e"), `cat $'a\012\047\342\200\256'`},
 		{Command("cat", `a" or "reboot`), `cat $'a\042 or \042reboot'`},
 	} {

@@ -151,6 +151,13 @@ func TestEverythingSurvives(t *testing.T) {
 			return extractExactly(t, archive(t, source), dir)
 		},
 		"clone": func(dir string) error { return Clone(t.Context(), Tree{Dir: source}, dir, func() {}) },
+		"copy": func(dir string) error {
+			warnings, err := Copy(t.Context(), Tree{Dir: source}, dir, noProgress)
+			if len(warnings) > 0 {
+				t.Errorf("got the warnings %q", warnings)
+			}
+			return err
+		},
 		"stage": func(dir string) error {
 			must(t, os.WriteFile(filepath.Join(dir, "old"), nil, 0o600), unix.Setxattr(dir, defaultACL, acl(), 0))
 			stage, err := NewStage(Tree{Dir: dir}, testID)

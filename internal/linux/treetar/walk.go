@@ -1,4 +1,4 @@
-// Package treetar copies directory trees exactly: to and from tar streams, and to reflinked clones.
+// Package treetar copies directory trees exactly: to and from tar streams, and to other directories.
 // Owners, modes, modification times, extended attributes (and so ACLs and capabilities), hard links,
 // holes, devices and FIFOs survive. Sockets and the content of other mounts do not.
 //

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -126,10 +127,12 @@ type UpdateOptions struct {
 // described at the Client.
 type Applications interface {
 	applicationReporter
+	mover
 	List(ctx context.Context) ([]Application, error)
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
 	StartWithoutData(ctx context.Context, name string) error
+	StartAfterRestore(ctx context.Context, name string) error
 	StartPaused(ctx context.Context, name string) error
 	StopWorkload(ctx context.Context, name string, workload health.Object) error
 	StartWorkload(ctx context.Context, name string, workload health.Object) error
@@ -152,7 +155,8 @@ func (c *Client) StopApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "stop", name)
 }
 
-// StartApplication undoes StopApplication. It does not wait for the pods.
+// StartApplication undoes StopApplication, and confirms that the data which a held edit needs has been copied. It does
+// not wait for the pods.
 func (c *Client) StartApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start", name)
 }
@@ -161,6 +165,11 @@ func (c *Client) StartApplication(ctx context.Context, name string) error {
 // because it would start without its data. It affects no later edit.
 func (c *Client) StartApplicationWithoutData(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start-without-data", name)
+}
+
+// StartApplicationAfterRestore is StartApplication without the confirmation of a copy.
+func (c *Client) StartApplicationAfterRestore(ctx context.Context, name string) error {
+	return c.changeApplication(ctx, "start-after-restore", name)
 }
 
 // StartApplicationPaused is StartApplication for an application that was paused before its stop. The workloads
@@ -267,6 +276,18 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 		return nil, apps.Start(ctx, name)
 	case "start-without-data":
 		return nil, apps.StartWithoutData(ctx, name)
+	case "plan-move":
+		return apps.PlanMove(ctx, name)
+	case "begin-move":
+		var moves []Move
+		if err := json.Unmarshal([]byte(r.FormValue("moves")), &moves); err != nil {
+			return nil, fmt.Errorf("parse the moves: %w", err)
+		}
+		return apps.BeginMove(ctx, name, moves)
+	case "note-copy":
+		return nil, apps.NoteCopy(ctx, name, poddata.Location(r.FormValue("to")), r.FormValue("inPlace") == "true")
+	case "start-after-restore":
+		return nil, apps.StartAfterRestore(ctx, name)
 	case "start-paused":
 		return nil, apps.StartPaused(ctx, name)
 	case "stop-workload":

@@ -26,6 +26,7 @@
 //	instant.go     volumes are read as of one instant: into a tar stream (read.go) or a repository (store.go)
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, and commit.go swaps them
+//	copy.go        the new data comes from another volume of the node
 //	retain.go      the old data stays on its own filesystem, until expire.go or the provisioner erases it
 //	hide.go        containers must not reach that data
 //	replaced.go    an operator lists or erases it

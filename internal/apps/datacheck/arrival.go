@@ -1,0 +1,84 @@
+package datacheck
+
+import (
+	"context"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+)
+
+// The node never compares the files of two volumes. It knows that data has arrived from its own record of a copy, or
+// from the owner, who says so by starting a stopped application.
+
+// isAwaited reports whether a location is in one of [History.Awaited], under any name.
+func (s *volumeView) isAwaited(e change, l poddata.Location) bool {
+	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
+}
+
+// isVacated reports whether the old volume of a loss no longer exists, or has been emptied since the stop.
+func (s *volumeView) isVacated(ctx context.Context, e change, l loss) bool {
+	volume := l.from.mountAt(l.path).Location
+	found := s.inspect(ctx, volume)
+	return found == absent || (found == emptyDir && e.Table[volume].IsWatched())
+}
+
+// isCopied reports whether "holdfast start --move-data" has copied the data of a loss, and the copy still exists.
+func (s *volumeView) isCopied(ctx context.Context, e change, l loss) bool {
+	if !e.Moves.IsDone(l.source(), l.target()) {
+		return false
+	}
+	copied := s.inspect(ctx, l.target())
+	return !copied.isEmpty() || (copied == emptyDir && s.inspect(ctx, l.source()) == emptyDir)
+}
+
+// isConfirmed reports whether the owner has started the application after a stop of the container's workload.
+func (e change) isConfirmed(c container) bool {
+	return e.StartedByOwner && !e.snapshot.MayWrite(c.id.workload)
+}
+
+// isCopiedByHand reports whether the files in an awaited volume count as the data of a loss. They do not after an
+// unfinished "holdfast start --move-data", whose destination may still have an outdated copy.
+func (s *volumeView) isCopiedByHand(ctx context.Context, e change, l loss) bool {
+	return s.isVacated(ctx, e, l) || (e.isConfirmed(l.from) && !e.Moves.Has(l.target()))
+}
+
+// An arrival is what the node knows of the data of a move that is not held. It has the fields of [LeftBehind].
+type arrival struct {
+	isMoved, isQuiet bool
+	lacks            string
+}
+
+// arrivalOf describes a move that is not held. old is what its old volume contains.
+func (s *volumeView) arrivalOf(ctx context.Context, e change, m move, old contents) arrival {
+	l, ok := m.continued()
+	if !ok || l.target() == "" || e.WithoutData || e.mayCopy(l) {
+		return arrival{isQuiet: old == emptyDir}
+	}
+	if e.isConfirmed(l.from) && s.isCopied(ctx, e, l) {
+		return arrival{isMoved: true, isQuiet: true}
+	}
+
+	former := s.formerNames(ctx, e, l)
+	lacked := s.lackedNames(ctx, l.target(), former)
+	source := e.Table[l.source()]
+
+	var a arrival
+	switch {
+	case old == absent, s.inspect(ctx, l.target()).isEmpty():
+	case s.isAwaited(e, l.target()): // The copy has released the edit.
+		a.isMoved = true
+	case source.WasEmptied():
+		return arrival{isMoved: true} // The new volume has nothing of what the program has written since its start.
+	case source.IsWatched():
+		a.isMoved = old == emptyDir || len(lacked) < len(former)
+	}
+
+	// Without a copy, an old volume that has files gets a warning anyway.
+	if len(lacked) > 0 && (a.isMoved || old.isEmpty()) {
+		a.lacks = lacked[0]
+	}
+	// An outdated copy looks the same whether the owner has updated it, or has stopped the application for another reason.
+	isComplete := a.isMoved && e.isConfirmed(l.from) && !e.Table[l.target()].HasCopy
+	a.isQuiet = a.lacks == "" && (old == emptyDir || isComplete)
+	return a
+}
