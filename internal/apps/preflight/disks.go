@@ -61,7 +61,7 @@ func (r *run) awaitedDisk(ctx context.Context, d manifest.Document, m poddata.Mo
 		subPath = "unknown" // so it is not known to be on a disk inside the volume
 	}
 
-	if pod, _ := d.Pod(); m.Volume.HostPath != nil && podvolumes.IsHostData(pod, m.Volume) {
+	if pod, _ := d.Pod(); m.Volume.HostPath != nil && podvolumes.IsHostData(pod, m.Volume.Name, m.Volume.HostPath) {
 		return r.Disks.AwaitedHostDisk(ctx, filepath.Clean(m.Volume.HostPath.Path), subPath), nil
 	}
 	if m.Volume.PersistentVolumeClaim == nil {

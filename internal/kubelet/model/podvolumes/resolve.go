@@ -147,16 +147,16 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	if source.Type != nil {
 		out.HostPathType = *source.Type
 	}
-	out.HostData = IsHostData(r.pod, r.volume)
+	out.HostData = IsHostData(r.pod, r.volume.Name, source)
 	out.BySubPath = bySubPath(r.pod, r.volume.Name)
 	out.FSGroup = nil
 	return r.confine(out), nil
 }
 
-// IsHostData returns [Volume.HostData] for a hostPath volume. A pod that requests mount propagation expects a mount to
-// appear later, or creates that mount itself.
-func IsHostData(pod *v1.Pod, volume *v1.Volume) bool {
-	return hostvolume.ClassOf(volume.HostPath).IsData() && !propagated(pod, volume.Name)
+// IsHostData returns [Volume.HostData] for a pod's volume, whose source is in the pod or in a PersistentVolume. A pod
+// that requests mount propagation expects a mount to appear later, or creates that mount itself.
+func IsHostData(pod *v1.Pod, volume string, source *v1.HostPathVolumeSource) bool {
+	return hostvolume.ClassOf(source).IsData() && !propagated(pod, volume)
 }
 
 // confine prevents a pod from writing to the host, if [Host.Confine] is set.
