@@ -48,7 +48,7 @@ func output(ctx context.Context, binary string, args ...string) ([]byte, error) 
 
 // exportDemo writes demoArchive, so that the peers run the image that Holdfast bundles.
 func exportDemo(ctx context.Context, holdfast string) error {
-	archive, err := output(ctx, holdfast, "export-image", "demo")
+	archive, err := output(ctx, holdfast, "image", "export", "demo")
 	if err != nil {
 		return err
 	}

@@ -43,11 +43,7 @@ func newHTTPConnection(req request) (*httpConnection, error) {
 	}
 	c.base = c.origin
 	if req.TokenFile != "" {
-		token, err := req.readFile(req.TokenFile)
-		if err != nil {
-			return nil, fmt.Errorf("manifestRepository.tokenFile: %w", err)
-		}
-		c.token = strings.TrimSpace(string(token))
+		c.token = strings.TrimSpace(string(req.Files[req.TokenFile]))
 		if c.token == "" {
 			return nil, fmt.Errorf("manifestRepository.tokenFile: %s is empty", req.TokenFile)
 		}
@@ -66,12 +62,8 @@ func newHTTPConnection(req request) (*httpConnection, error) {
 		transport.Proxy = http.ProxyURL(proxy)
 	}
 	if req.CAFile != "" {
-		pem, err := req.readFile(req.CAFile)
-		if err != nil {
-			return nil, fmt.Errorf("manifestRepository.caFile: %w", err)
-		}
 		roots := x509.NewCertPool()
-		if !roots.AppendCertsFromPEM(pem) {
+		if !roots.AppendCertsFromPEM(req.Files[req.CAFile]) {
 			return nil, fmt.Errorf("manifestRepository.caFile: %s holds no PEM certificate", req.CAFile)
 		}
 		transport.TLSClientConfig.RootCAs = roots

@@ -56,15 +56,6 @@ type request struct {
 	StallTimeout time.Duration
 }
 
-// readFile returns the content of a file that the request names. An agent of 0.4.0 sends only the path, and
-// runs this program between an upgrade and its restart.
-func (r request) readFile(path string) ([]byte, error) {
-	if content, ok := r.Files[path]; ok {
-		return content, nil
-	}
-	return os.ReadFile(path)
-}
-
 // A result describes the commit that the ref points to. Package gitrepo has the same type.
 type result struct {
 	Commit string

@@ -24,11 +24,7 @@ func readSigners(req request) ([]ssh.PublicKey, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := req.readFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("manifestRepository.allowedSignersFile: %w", err)
-	}
-	keys, err := parseSigners(string(text))
+	keys, err := parseSigners(string(req.Files[path]))
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.allowedSignersFile: %s: %w", path, err)
 	}

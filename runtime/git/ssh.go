@@ -52,19 +52,11 @@ func dialSSH(ctx context.Context, req request) (*sshConnection, error) {
 }
 
 func sshConfig(req request, address string) (*ssh.ClientConfig, error) {
-	pem, err := req.readFile(req.SSHKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %w", err)
-	}
-	key, err := ssh.ParsePrivateKey(pem)
+	key, err := ssh.ParsePrivateKey(req.Files[req.SSHKeyFile])
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.sshKeyFile: %s is damaged, or its type of key is not supported: %w", req.SSHKeyFile, err)
 	}
-	text, err := req.readFile(req.KnownHostsFile)
-	if err != nil {
-		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
-	}
-	hosts, err := parseKnownHosts(string(text))
+	hosts, err := parseKnownHosts(string(req.Files[req.KnownHostsFile]))
 	if err != nil {
 		return nil, fmt.Errorf("manifestRepository.knownHostsFile: %w", err)
 	}

@@ -90,14 +90,13 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestIndex checks that the manual's index links to every page, except those that only point to a new place.
+// TestIndex checks that the manual's index links to every page.
 func TestIndex(t *testing.T) {
 	const index = "docs/README.md"
 	all := pages(t)
-	for name, text := range all {
+	for name := range all {
 		page, inManual := strings.CutPrefix(name, "docs/")
-		moved := strings.HasPrefix(text, "# Moved\n")
-		if inManual && name != index && !moved && !strings.Contains(all[index], "("+page+")") {
+		if inManual && name != index && !strings.Contains(all[index], "("+page+")") {
 			t.Errorf("%s does not link to %s", index, name)
 		}
 	}
@@ -109,33 +108,6 @@ func TestPagesNamedInCode(t *testing.T) {
 	for _, name := range regexp.MustCompile(`\bdocs/[a-z0-9/-]+\.md`).FindAllString(sources(t), -1) {
 		if _, ok := all[name]; !ok {
 			t.Errorf("the code names %s, which does not exist", name)
-		}
-	}
-}
-
-// TestPagesNamedByReleases checks the pages that the messages, units and charts of releases since 0.4.0 name.
-// If one of them moves, leave a page with the title "Moved" in its place.
-func TestPagesNamedByReleases(t *testing.T) {
-	all := pages(t)
-	for _, target := range []string{
-		"cluster/install.md",
-		"cluster/metrics-server.md",
-		"cluster/migration.md",
-		"cluster/provisioner.md",
-		"deploy/gateway-api.md",
-		"install/from-compose.md",
-		"install/operations.md",
-		"reference/configuration.md",
-		"reference/file-formats.md",
-		"reference/metrics-server.md",
-		"reference/provisioner.md#renamed-nodes",
-		"reference/volumes.md",
-		"watch/prometheus.md",
-	} {
-		name, anchor, _ := strings.Cut(target, "#")
-		page, exists := all["docs/"+name]
-		if !exists || (anchor != "" && !hasAnchor(page, anchor)) {
-			t.Errorf("a release names docs/%s, which does not exist", target)
 		}
 	}
 }

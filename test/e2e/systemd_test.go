@@ -110,7 +110,7 @@ func testSystemdCgroups(t *testing.T, nodeAddress string, installRuntime func(*s
 	if !netip.MustParseAddr(nodeAddress).IsLoopback() {
 		h.must("ip link add eth0 type veth peer name far; ip addr add " + nodeAddress + "/24 dev eth0; ip link set eth0 up; ip link set far up")
 	}
-	h.must("for image in pause demo; do holdfast export-image $image | " + ctrBin + " --namespace k8s.io images import --local -; done")
+	h.must("for image in pause demo; do holdfast image export $image | " + ctrBin + " --namespace k8s.io images import --local -; done")
 	h.must("systemctl start holdfast")
 	if err := containsAll(h.must("cat /proc/"+h.container()+"/cgroup"), "-kubepods-besteffort.slice/", ".scope"); err != nil {
 		t.Error(err)

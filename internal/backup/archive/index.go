@@ -21,8 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
 
-// The versions of the archive format. A backup has the lowest version that can represent it, so that 0.1.0
-// and 0.2.0 can restore it.
+// The versions of the archive format. A backup has the lowest version that can represent it.
 const (
 	StateVersion   = 1 // compressed with gzip
 	VolumesVersion = 2 // with Index.Volumes, compressed with zstd

@@ -43,7 +43,6 @@ func addCommands(root *cobra.Command, g *global) {
 		newRun(g),
 		newHelm(g),
 		newImage(g),
-		formerly("export-image", newImageExport()),
 	)
 	addGroup(root, "Backups:",
 		newBackup(g),

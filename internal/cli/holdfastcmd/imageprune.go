@@ -99,7 +99,7 @@ func (s *imageStore) prune(cmd *cobra.Command, unused []runtimehost.StoredImage,
 }
 
 // pruneDownloads removes the layers of interrupted downloads. A failure is only a warning, because those layers
-// expire anyway, and an agent of an earlier release does not know the request.
+// expire anyway.
 func (s *imageStore) pruneDownloads(cmd *cobra.Command, dryRun bool) {
 	switch bytes, err := s.node.PruneDownloads(cmd.Context(), dryRun); {
 	case err != nil:

@@ -21,8 +21,8 @@ func TestCommandLineErrors(t *testing.T) {
 		"an unknown flag":            {[]string{"status", "web", "-z"}, "unknown shorthand flag"},
 		"a wrong duration":           {[]string{"logs", "web", "--since", "1y"}, "1h30m or 2d"},
 		"a wrong format":             {[]string{"status", "-o", "xml"}, "json, yaml or wide"},
-		"no image":                   {[]string{"export-image"}, "name one image, pause or demo"},
-		"no directory for an image":  {[]string{"export-image", "pause", "/nonexistent/pause.tar"}, "write /nonexistent/pause.tar: no such file"},
+		"no image":                   {[]string{"image", "export"}, "name one image, pause or demo"},
+		"no directory for an image":  {[]string{"image", "export", "pause", "/nonexistent/pause.tar"}, "write /nonexistent/pause.tar: no such file"},
 		"no instance":                {[]string{"--root-dir", "/nonexistent", "status"}, instance.ErrNone.Error()},
 		"a variable that is not set": {[]string{"uninstall", "--yes", "--root-dir", ""}, "--root-dir is empty"},
 	} {

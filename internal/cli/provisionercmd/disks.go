@@ -88,7 +88,10 @@ and directory volumes. Without a running node it shows the disks alone.
 				fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Note: the usage of %q is unknown, because it did not respond within %s\n", path, pathTimeout)
 			}
 			if h.node.Socket != "" && (format == cli.Table || format == cli.Wide) {
-				empty, _ := h.node.EmptyClasses(cmd.Context()) // an older node has no such route
+				empty, err := h.node.EmptyClasses(cmd.Context())
+				if err != nil {
+					return err
+				}
 				for _, e := range empty {
 					fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "Note: the directory %q of class %s %s\n", e.Path, e.Class, e.Reason)
 				}

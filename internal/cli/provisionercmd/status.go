@@ -25,11 +25,17 @@ func newStatus(name string, client *controlsocket.Client) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			warnings, _ := client.Warnings(cmd.Context()) // an older provisioner has no such route
+			warnings, err := client.Warnings(cmd.Context())
+			if err != nil {
+				return err
+			}
 			printWarnings(cmd, warnings)
 			// Scripts read each element of the other formats as an entry.
 			if format == cli.Table || format == cli.Wide {
-				empty, _ := client.EmptyClasses(cmd.Context()) // an older provisioner has no such route
+				empty, err := client.EmptyClasses(cmd.Context())
+				if err != nil {
+					return err
+				}
 				entries = append(entries, empty...)
 			}
 			if len(entries) == 0 {

@@ -3,7 +3,7 @@
 //
 // A remedy is one line. A command in it is a program with arguments, in double quotes and in the notation of
 // [shellword.Line]. Free text in its sentences cannot imitate a command ([shellword.Remedyf]).
-// What has any other shell syntax is text, such as a command in which an earlier release left a field unquoted.
+// What has any other shell syntax is text.
 //
 // Everything here is a pure function.
 package remedytext

@@ -2,7 +2,7 @@
 // format, from 1. It enforces the two rules that let releases replace each other:
 //
 //   - A file with a newer version than the caller's is not decoded.
-//   - No file's version rises while an upgrade is on trial, because any earlier release may then be put back.
+//   - No file's version rises while an upgrade is on trial, because the previous release may then be put back.
 //     A new file counts as version 1.
 //
 // The kubelet's checkpoints are not state files. The device checkpoint has upstream's format, without a version.

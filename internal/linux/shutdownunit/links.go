@@ -55,7 +55,7 @@ func (u Unit) startLink(ctx context.Context, conn *systemd.Conn, d dependency, f
 		systemd.PropAfter(d.name),
 		systemd.PropBefore(u.Name),
 		// A link that outlived the service would keep the service's name in use. Unlike followStop, this also follows a
-		// stop that ignores dependencies, with which 0.9.0 replaces the service after a downgrade.
+		// stop that ignores dependencies.
 		systemd.PropBindsTo(u.Name),
 		// A service needs a command. With one at the start, systemd removes the link as soon as it is stopped.
 		commandProperty("ExecStart", "/bin/sh", "-c", ":"),

@@ -83,9 +83,7 @@ type OutdatedConfig struct {
 func ImagesInUse(apps []Application) (images []string) {
 	for _, app := range apps {
 		for _, r := range app.History {
-			// An agent before 0.7.0 does not name the last good revision, which may then be any good one.
-			mayBeLastGood := app.LastGood == 0 && r.Outcome == "Good" && r.Number < app.Revision
-			if r.Number == app.Revision || r.Number == app.LastGood || mayBeLastGood {
+			if r.Number == app.Revision || r.Number == app.LastGood {
 				images = append(images, r.Images...)
 			}
 		}

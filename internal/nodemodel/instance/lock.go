@@ -36,7 +36,7 @@ func (in *Instance) Lock() (release func() error, err error) {
 
 	if namespace := pidNamespace(); namespace != 0 {
 		// The label names the PID namespace of this process, for CheckLocal. If it cannot be set, this process
-		// counts as local, as the process of an earlier release does.
+		// counts as local.
 		_ = lock.Label(namespace)
 	}
 	if err := writePID(f); err != nil {

@@ -47,7 +47,7 @@ type Record struct {
 // A Zone is the content of the file.
 type Zone struct {
 	Records []Record `json:"records"`
-	// Namespaces lists the cluster's namespaces. It is nil in a file from 0.2.0 or earlier.
+	// Namespaces lists the cluster's namespaces.
 	Namespaces []string `json:"namespaces,omitempty"`
 	// Forward maps domains to the resolvers that replace the host's for the names in them.
 	Forward map[string][]netip.AddrPort `json:"forward,omitempty"`

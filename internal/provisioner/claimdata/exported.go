@@ -26,7 +26,7 @@ import (
 
 // A volume that was exported to a cluster is marked in three places. The annotation of its
 // PersistentVolume is lost if an older store is restored. The record of a Directory is stored with
-// its data. Config.ExportedFile covers the volumes without a record, and is all that 0.3.0 reads.
+// its data. Config.ExportedFile covers the volumes without a record.
 const (
 	// AnnExported marks a PersistentVolume that a cluster may be using.
 	AnnExported = "holdfast.dev/exported"

@@ -69,7 +69,7 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 			}
 		}
 		switch {
-		case err == nil && !signaled && !isStopping(report):
+		case err == nil && !signaled && !report.Stopping:
 			return report, nil
 		case err == nil:
 			lastResponse = time.Now()
@@ -84,12 +84,6 @@ func (s Supervisor) awaitPredecessor(ctx context.Context, root string) (*control
 			return nil, ctx.Err()
 		}
 	}
-}
-
-// isStopping reports whether an agent is exiting. Earlier releases show that only in their
-// components.
-func isStopping(r *control.Report) bool {
-	return r.Stopping || slices.ContainsFunc(r.Components, func(c control.Component) bool { return c.State == control.Stopped })
 }
 
 // terminationPending reports whether a process has yet to receive a signal that ends an agent.

@@ -40,8 +40,8 @@ func stopWithUnit(ctx context.Context, in *instance.Instance, unit systemdunit.U
 	if unit == "" {
 		return removeLeftoverMounts(ctx, in)
 	}
-	// A running agent stops its own unit. An agent that had crashed, or an agent of an earlier release, does
-	// not, and its successor may have started pods by now. The node is therefore stopped once more.
+	// A running agent stops its own unit. An agent that had crashed does not, and its successor may have
+	// started pods by now. The node is therefore stopped once more.
 	step("stopping " + string(unit))
 	if err := unit.Stop(ctx); err != nil {
 		return err

@@ -39,8 +39,7 @@ type Info struct {
 	Address netip.AddrPort `json:"address"`
 	// Revision identifies the binary and the arguments it was started with.
 	Revision string `json:"revision"`
-	// Stats is empty from a server of 0.2.0 or earlier.
-	Stats Stats `json:"stats,omitzero"`
+	Stats    Stats  `json:"stats,omitzero"`
 }
 
 // Send writes the server's message to a client of the control socket.

@@ -37,7 +37,7 @@ func testRecords() []zonefile.Record {
 
 func writeZone(t testing.TB, dir string, records []zonefile.Record) {
 	t.Helper()
-	data, err := zonefile.Encode(zonefile.Zone{Records: records})
+	data, err := zonefile.Encode(zonefile.Zone{Records: records, Namespaces: []string{"ns"}})
 	testkit.Must(t, err)
 	testkit.Must(t, atomicfile.Write(filepath.Join(dir, zonefile.Name), data, 0o644))
 }

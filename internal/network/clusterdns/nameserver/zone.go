@@ -36,8 +36,6 @@ type zone struct {
 	// names maps names in lower case to their records. A name that only has names below it maps to
 	// no records.
 	names map[string][]zonefile.Record
-	// anyNamespace is set if the file does not list the namespaces. Every namespace is then assumed to exist.
-	anyNamespace bool
 	// forward maps each domain whose queries are forwarded to the upstream servers that receive them.
 	forward map[string][]netip.AddrPort
 }
@@ -89,7 +87,7 @@ func parseZone(data []byte, self netip.Addr) (zone, error) {
 	for name, resolvers := range file.Forward {
 		file.Forward[name] = slices.DeleteFunc(resolvers, func(r netip.AddrPort) bool { return r == netip.AddrPortFrom(self, 53) })
 	}
-	return zone{names: z, anyNamespace: file.Namespaces == nil, forward: file.Forward}, nil
+	return zone{names: z, forward: file.Forward}, nil
 }
 
 // lookup returns the records of a name and whether the name exists.
@@ -118,9 +116,9 @@ func (z zone) lookup(name string) (records []zonefile.Record, exists bool) {
 // lookupPod resolves a name that spells an address, such as 10-77-0-5.default.pod.cluster.local.
 func (z zone) lookupPod(name string, labels []string) (records []zonefile.Record, exists bool) {
 	if len(labels) != 2 {
-		return nil, len(labels) == 1 && z.anyNamespace
+		return nil, false
 	}
-	if _, ok := z.names[labels[1]+podSuffix]; !ok && !z.anyNamespace {
+	if _, ok := z.names[labels[1]+podSuffix]; !ok {
 		return nil, false
 	}
 	if addr, err := netip.ParseAddr(strings.ReplaceAll(labels[0], "-", ".")); err == nil && addr.Is4() {

@@ -53,9 +53,4 @@ func TestUsersOfImage(t *testing.T) {
 			t.Errorf("removal of the tag %s: got %q and %v, want a warning: %t", tag, warning, err, isNeeded)
 		}
 	}
-
-	apps[0].LastGood = 0
-	if got := UsersOfImage([]string{repository + "@sha256:2"}, objects, apps); len(got) != 1 {
-		t.Errorf("with an earlier release's agent: got the users %v of a good revision's image, want shop", got)
-	}
 }

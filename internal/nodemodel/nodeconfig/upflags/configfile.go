@@ -25,7 +25,7 @@ func (f *Flags) ConfigFile() string {
 }
 
 // Effective is like [Flags.Given], but includes the default configuration file as --config. A start records
-// these flags, so an earlier release that repeats them finds the file too.
+// these flags, so that a later start with them reads the same file.
 func (f *Flags) Effective() []string {
 	flags := f.Given()
 	if f.usesDefaultFile() {
