@@ -70,9 +70,6 @@ type application struct {
 }
 
 func newApplication(name string, record *revision.Record) *application {
-	if record.Mode == revision.Paused && len(record.StoppedWorkloads) == 0 {
-		record.PausedByOwner = true // 0.7.0 and earlier did not record that
-	}
 	record.NoteBoot(datacheck.BootID())
 	a := &application{Record: record, name: name, run: savedRunState(record.Mode), observeAt: time.Now(), downDeadline: time.Now()}
 	if a.run != stopped && !record.Incomplete { // otherwise no check of the data will come

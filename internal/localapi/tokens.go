@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,14 +47,8 @@ type tokens struct {
 
 func (s *Server) prepareTokens() error {
 	issuers, err := s.pki.TokenIssuers(s.cfg.TokenIssuer)
-	if s.cfg.TokenIssuer != "" {
-		// An issuer is set for outside verifiers, some of which accept only RS256. The key is needed
-		// whether or not the issuer has been recorded.
-		errKey := s.pki.UseRSATokenKey()
-		err = errors.Join(err, errKey)
-	}
 	if err != nil { // a full disk must not prevent the start
-		s.log.Warn("cannot store the token issuer and its key; will retry at the next start", "err", err)
+		s.log.Warn("cannot store the token issuer; will retry at the next start", "err", err)
 	}
 
 	keys, err := s.pki.TokenKeys()

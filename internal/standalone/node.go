@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/notifier"
@@ -55,6 +56,10 @@ type node struct {
 // newNode creates all components and binds their ports, but starts none. Each group is created from
 // those before it.
 func newNode(ctx context.Context, env *environment) (_ *node, err error) {
+	if err := migrate.Files(env.stored()); err != nil {
+		env.log.Warn("cannot migrate the files of an earlier release; will retry at the next start", "err", err)
+	}
+
 	n := &node{environment: env, ready: make(chan struct{})}
 	if n.api, err = newAPIServer(ctx, env); err != nil {
 		return nil, err
@@ -158,6 +163,7 @@ func (n *node) run(ctx context.Context) error {
 	if n.runtime != nil {
 		g.Add("restored images", n.loadRestoredImages)
 	}
+	n.addMigration(&g)
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)

@@ -19,7 +19,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
-	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -81,10 +80,9 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	}
 	s := &sources{env: env, kubelet: k, pins: pins, services: services, ports: ports, dirRead: make(chan bool, 1), urlRead: make(chan bool, 1)}
 	s.events = manifestevents.New(manifestevents.Config{
-		Node:      env.cfg.NodeName,
-		Events:    rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
-		HasCharts: true,
-		Log:       env.logger("problemevents"),
+		Node:   env.cfg.NodeName,
+		Events: rateLimitedClient.CoreV1().Events(metav1.NamespaceDefault),
+		Log:    env.logger("problemevents"),
 	})
 	parser := apikinds.NewParser()
 	secrets := sops.New(env.cfg.Security.SOPSAgeKeyFile, parser, env.cfg.Security.RequiresSOPSMAC())
@@ -154,9 +152,6 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 }
 
 func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *manifest.Parser) (*helmchart.Controller, error) {
-	if err := helmerror.RemoveFromLog(s.env.in.Path("logs", "holdfast.log")); err != nil {
-		s.env.log.Warn("cannot remove the Helm errors of earlier releases from the log; they may contain secrets", "err", err)
-	}
 	return helmchart.New(helmchart.Config{
 		API:                api.AdminConfig(),
 		Applier:            s.objects,

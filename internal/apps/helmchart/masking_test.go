@@ -9,7 +9,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -42,16 +41,10 @@ func TestSecretsInTransitAreMasked(t *testing.T) {
 	}
 }
 
-func TestFailureOfAnEarlierReleaseLosesItsOutput(t *testing.T) {
-	read := func(annotation string) revision {
-		r, _ := revisionOf(&metav1.ObjectMeta{Labels: map[string]string{"version": "2"}, Annotations: map[string]string{failureAnnotation: annotation}})
-		return r
-	}
-	old := read(`{"digest": "d", "attempts": 3, "message": "the upgrade failed: \"hunter2\": field is immutable"}`)
-	if f := old.failure; strings.Contains(f.Message, testkit.Marker) || !applier.MentionsImmutable(f.Message) || f.Attempts != 3 || !old.storesUnmasked {
-		t.Errorf("got %+v", old)
-	}
-	if again := read(old.failure.encode()); again.failure != old.failure || again.storesUnmasked {
-		t.Errorf("after it has been stored: got %+v, want %+v", again, old.failure)
+func TestUnmaskedFailureIsHidden(t *testing.T) {
+	const annotation = `{"digest": "d", "attempts": 3, "message": "the upgrade failed: hunter2", "log": {"tail": "hunter2"}}`
+	r, _ := revisionOf(&metav1.ObjectMeta{Labels: map[string]string{"version": "2"}, Annotations: map[string]string{failureAnnotation: annotation}})
+	if f := r.failure; strings.Contains(f.encode(), testkit.Marker) || f.Attempts != 3 {
+		t.Errorf("got %+v, want three attempts and no secret", f)
 	}
 }

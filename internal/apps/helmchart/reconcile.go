@@ -51,7 +51,7 @@ func (r *round) reconcile(ctx context.Context) error {
 	r.report.problems = slices.Clone(r.desired.problems)
 	r.report.others = slices.Clone(r.desired.warnings)
 
-	errs := []error{r.deleteUntrusted(ctx, histories), r.rewriteUnmasked(ctx, histories)}
+	errs := []error{r.deleteUntrusted(ctx, histories)}
 
 	// Removals come first, so that a chart that is renamed or moved can wait for its predecessor.
 	r.leaving = map[types.NamespacedName]peer{}

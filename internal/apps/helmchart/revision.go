@@ -66,8 +66,6 @@ type revision struct {
 	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
-	// storesUnmasked is set if the Secret still has Helm's output in its failure, which failure omits.
-	storesUnmasked bool
 
 	// The fields below are valid if the status is statusUninstalled.
 
@@ -89,7 +87,7 @@ type failure struct {
 	// Log contains the last lines of a container that has crashed.
 	Log health.Log `json:"log,omitzero"`
 
-	// Masked is set if Message and Log have no secrets. Releases before 0.8.0 did not mask them.
+	// Masked is set if Message and Log have no secrets.
 	Masked bool `json:"masked,omitempty"`
 	// Passing is set if the cause is transient and will pass, such as an unreachable webhook.
 	Passing bool `json:"passing,omitempty"`
@@ -195,9 +193,9 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	}
 	r.retainedClaims, r.removed = annotations[removedAnnotation]
 	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent
-	if r.failure.Message != "" && !r.failure.Masked {
-		r.failure = r.failure.withoutOutput()
-		r.storesUnmasked = true
+	if r.failure.Message != "" && !r.failure.Masked {                      // only until package migrate has rewritten the Secret
+		r.failure.Message = "Helm's message is hidden, because it could contain secrets"
+		r.failure.Log.Tail = ""
 	}
 	return r, true
 }

@@ -4,15 +4,12 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"sigs.k8s.io/yaml"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -81,52 +78,5 @@ func TestKnownValuesAreMasked(t *testing.T) {
 		if got := m.Error(text); got != want {
 			t.Errorf("%s:\n got %s\nwant %s", text, got, want)
 		}
-	}
-}
-
-func TestRemoveFromProblem(t *testing.T) {
-	for _, tc := range []struct {
-		code          health.Code
-		message, want string
-	}{
-		{health.RolledBack, "the edit was rolled back: the upgrade failed: hunter2", "the edit was rolled back: the upgrade failed: " + Removed},
-		{health.HelmReleaseFailed, "the upgrade failed: the hook Job a/b did not succeed: hunter2", "the upgrade failed: the hook Job a/b did not succeed: " + Removed},
-		{health.HelmReleaseFailed, "YAML parse error: hunter2", Removed},
-		{health.RolledBack, "the edit was rolled back: container web keeps exiting", "the edit was rolled back: container web keeps exiting"},
-	} {
-		if got := RemoveFromProblem(health.Problem{Code: tc.code, Message: tc.message}); got != tc.want {
-			t.Errorf("%s:\n got %s\nwant %s", tc.message, got, tc.want)
-		}
-	}
-}
-
-func TestRemoveFromLog(t *testing.T) {
-	const (
-		other = `level=WARN msg="cannot pull" component=kubelet err="no such host"` + "\n"
-		old   = other + `level=WARN msg="Helm failed" component=charts op=upgrade err="anchor 'hunter2'"` + "\n" +
-			`level=ERROR msg="a revision has failed" component=applications object="HelmChart a/b" reason="the upgrade failed: hunter2"` + "\n" + other
-	)
-	path := filepath.Join(t.TempDir(), "holdfast.log")
-	read := func(name string) string {
-		text, err := os.ReadFile(name)
-		testkit.Must(t, err)
-		return string(text)
-	}
-	testkit.WriteFile(t, path, old)
-	testkit.WriteFile(t, path+".1", old)
-
-	testkit.Must(t, RemoveFromLog(path))
-	for _, name := range []string{path, path + ".1"} {
-		got := read(name)
-		if strings.Contains(got, testkit.Marker) || len(got) != len(old) || strings.Count(got, other) != 2 || !strings.Contains(got, `op=upgrade err="***"`) {
-			t.Errorf("%s: got\n%s", name, got)
-		}
-	}
-
-	// The lines of this release are masked already, and keep their details.
-	testkit.WriteFile(t, path, old)
-	testkit.Must(t, RemoveFromLog(path))
-	if got := read(path); got != old {
-		t.Errorf("a second call has changed the log:\n%s", got)
 	}
 }

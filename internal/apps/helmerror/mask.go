@@ -4,8 +4,6 @@
 // Helm passes on the errors of its template engine, of YAML and JSON parsers and of the API server, and all of them
 // quote their input. A [Masker] therefore works in two ways. It cuts the quotations that it recognizes by their form,
 // which covers generated passwords too. It then replaces the secret values that it knows, wherever they are.
-//
-// The functions in legacy.go remove Helm's output from the messages that were stored unmasked.
 package helmerror
 
 import (

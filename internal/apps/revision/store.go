@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 )
 
 const storeVersion = 1
@@ -32,7 +33,7 @@ type storeFile struct {
 	Removed map[string]storedRecord `json:"removed,omitempty"`
 	// Inherited is written as an empty list. Without the key, 0.11.0 would hold the pending edits after a fallback.
 	Inherited []string `json:"inherited,omitzero"`
-	// Masked is absent from the files of 0.7.0 and earlier, whose failures may have secrets in Helm's errors.
+	// Masked is always written as true. A file without it needs [migrate.Applications].
 	Masked bool `json:"masked,omitempty"`
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
@@ -85,7 +86,7 @@ func (s *Store) Load(parser *manifest.Parser) (map[string]*Record, error) {
 
 // Decode returns the records in the decrypted content of the file.
 func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record, error) {
-	file, err := statefile.Decode[storeFile](s.Path, data, storeVersion)
+	file, err := decodeFile(s.Path, data)
 	if err != nil {
 		return nil, err
 	}
@@ -108,14 +109,22 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		if err := r.resolve(docs, parser); err != nil {
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
-		if !file.Masked {
-			r.removeHelmErrors()
-		}
 		r.Data = stored.Table()
 		records[name] = r
 	}
 	s.saved = saved
 	return records, nil
+}
+
+func decodeFile(path string, data []byte) (storeFile, error) {
+	file, err := statefile.Decode[storeFile](path, data, storeVersion)
+	if err != nil || file.Masked {
+		return file, err
+	}
+	if data, err = migrate.Applications(data); err != nil {
+		return storeFile{}, fmt.Errorf("migrate %s: %w", path, err)
+	}
+	return statefile.Decode[storeFile](path, data, storeVersion)
 }
 
 // resolve checks a loaded record, and gives its revisions their documents.
@@ -141,7 +150,6 @@ func (r *Record) resolve(docs map[int]manifest.Document, parser *manifest.Parser
 	if r.Rollback != nil && r.Incomplete {
 		r.Rollback.RetryAt = time.Time{}
 	}
-	r.rejectUnrecordedImages()
 	if r.Active, err = r.Active.Parsed(parser); err == nil && r.Fallback != nil {
 		r.Fallback, err = r.Fallback.Parsed(parser)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -72,13 +73,14 @@ func RecordedWritable(root string) []string {
 // sessionConfig returns what a session must know of the node's applications, even if they are stopped.
 func (a Access) sessionConfig(ctx context.Context) claimdata.SessionConfig {
 	apps, err := ListApplications(ctx, a.Node)
-	cfg := claimdata.SessionConfig{LinkHistory: LinkHistory(a.Node, apps)}
+	var cfg claimdata.SessionConfig
 	if err != nil || !areComplete(apps) {
 		cfg.Writable = RecordedWritable(a.Node.Root)
 	}
 	for _, app := range apps {
 		cfg.Writable = append(cfg.Writable, app.HostPaths...)
 	}
+	cfg.WasFollowed = migrate.LinkHistory{Node: a.Node, Gate: a.Gate, Applications: apps, Writable: cfg.Writable}.WasFollowed
 	return cfg
 }
 

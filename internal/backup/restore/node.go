@@ -35,6 +35,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
@@ -195,7 +196,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
 	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
 	cfg.RestoredLinks = r.stage.Path(instance.OwnerLinks)
-	cfg.LinkHistory = nodeaccess.LinkHistory(r.in, nil)
+	cfg.WasFollowed = migrate.LinkHistory{Node: r.in, Gate: gate, Writable: cfg.Writable}.WasFollowed
 	if r.running {
 		cfg.Agent = freeze.Client{Instance: r.in}
 	}

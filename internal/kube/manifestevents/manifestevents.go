@@ -40,8 +40,6 @@ const (
 
 // eventClient is the part of client-go's CoreV1().Events(namespace) that a Recorder uses.
 type eventClient interface {
-	List(ctx context.Context, opts metav1.ListOptions) (*corev1.EventList, error)
-	Delete(ctx context.Context, name string, opts metav1.DeleteOptions) error
 	Create(ctx context.Context, event *corev1.Event, opts metav1.CreateOptions) (*corev1.Event, error)
 }
 
@@ -51,9 +49,6 @@ type Config struct {
 	Node string
 	// Events is the client for the namespace "default", where upstream puts node events.
 	Events eventClient
-	// HasCharts makes Run delete the events about charts that an earlier agent has written. A kubelet in a
-	// cluster has no such events, and may not list any.
-	HasCharts bool
 	// Retry is the delay after a failed write. The default is 5 s.
 	Retry time.Duration
 	// Log receives write errors.
@@ -76,8 +71,6 @@ type Recorder struct {
 	reported map[string]manifest.Problem
 	// count is the number of attempts to write an event. It makes the names of events unique.
 	count int
-	// isClean is set once [Recorder.deleteChartEvents] has succeeded.
-	isClean bool
 }
 
 // New returns a Recorder. It starts nothing.
@@ -139,13 +132,6 @@ func (r *Recorder) Run(ctx context.Context) error {
 
 // write writes the pending events and stops at the first retriable error.
 func (r *Recorder) write(ctx context.Context) error {
-	if r.cfg.HasCharts && !r.isClean {
-		if err := r.deleteChartEvents(ctx); err != nil {
-			return err
-		}
-		r.isClean = true
-	}
-
 	current := r.current()
 	for _, id := range slices.Sorted(maps.Keys(current)) {
 		if _, ok := r.reported[id]; ok {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -28,21 +27,6 @@ type fakeEvents struct {
 	fail   error
 	names  map[string]bool
 	events []string
-	// earlier are the events of an earlier agent.
-	earlier []corev1.Event
-}
-
-func (f *fakeEvents) List(context.Context, metav1.ListOptions) (*corev1.EventList, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return &corev1.EventList{Items: slices.Clone(f.earlier)}, nil
-}
-
-func (f *fakeEvents) Delete(_ context.Context, name string, _ metav1.DeleteOptions) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.earlier = slices.DeleteFunc(f.earlier, func(e corev1.Event) bool { return e.Name == name })
-	return nil
 }
 
 func (f *fakeEvents) Create(_ context.Context, e *corev1.Event, _ metav1.CreateOptions) (*corev1.Event, error) {
@@ -71,18 +55,6 @@ func (f *fakeEvents) take() []string {
 	events := f.events
 	f.events = nil
 	return events
-}
-
-func TestEarlierChartEventsAreDeleted(t *testing.T) {
-	other := corev1.Event{ObjectMeta: metav1.ObjectMeta{Name: "other"}, Message: "a.yaml:3: bad"}
-	chart := corev1.Event{ObjectMeta: metav1.ObjectMeta{Name: "chart"}, Message: "db.yaml:1: HelmChart default/db: unknown anchor 'hunter2'"}
-	events := &fakeEvents{earlier: []corev1.Event{chart, other}}
-	if err := New(Config{Events: events, HasCharts: true}).write(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(events.earlier, []corev1.Event{other}); diff != "" {
-		t.Errorf("(-got +want):\n%s", diff)
-	}
 }
 
 func TestRecorder(t *testing.T) {

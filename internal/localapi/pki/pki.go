@@ -26,8 +26,6 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 // DefaultLifetime is the lifetime of a certificate, as in kubeadm.
@@ -67,9 +65,7 @@ type Authority struct {
 	leaves []*Leaf
 }
 
-// Open loads the CA in the directory, or creates one. An expiring CA from an earlier release gets a
-// non-expiring certificate for the same key, so clients that trust the old certificate keep
-// working.
+// Open loads the CA in the directory, or creates one.
 func Open(cfg Config) (*Authority, error) {
 	if cfg.Lifetime == 0 {
 		cfg.Lifetime = DefaultLifetime
@@ -102,12 +98,6 @@ func Open(cfg Config) (*Authority, error) {
 	a.cert = cert
 	a.key = key
 	a.pem = encode("CERTIFICATE", cert.Raw)
-	if isGeneratedWithExpiry(cert) {
-		if err := a.sign(key); err != nil {
-			return nil, err
-		}
-		return a, atomicfile.Write(a.CertFile(), a.pem, 0o644)
-	}
 	return a, nil
 }
 

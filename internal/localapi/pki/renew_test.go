@@ -160,7 +160,7 @@ func TestRenewFails(t *testing.T) {
 	}
 }
 
-// writeAuthority writes a CA into dir, as a user or an earlier release would.
+// writeAuthority writes a CA into dir, as a user would.
 func writeAuthority(t *testing.T, dir, name string, from, to time.Time) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := newKey()
@@ -183,26 +183,6 @@ func writeAuthority(t *testing.T, dir, name string, from, to time.Time) (*x509.C
 		t.Fatal(err)
 	}
 	return cert, key
-}
-
-// An expiring CA from an earlier release gets a non-expiring certificate for the same key. Each of
-// the two verifies what the other signed.
-func TestAuthorityWithoutEnd(t *testing.T) {
-	dir := t.TempDir()
-	old, _ := writeAuthority(t, dir, authorityName, Epoch, Epoch.AddDate(30, 0, 0))
-	a := openAt(t, dir, Epoch.AddDate(1, 0, 0))
-	if got := a.Certificates()[0].Expires; !got.IsZero() {
-		t.Errorf("ends %v", got)
-	}
-	oldRoots := x509.NewCertPool()
-	oldRoots.AddCert(old)
-	cert := parse(t, issue(t, a, Request{File: "x", User: "u", Names: []string{"one"}}).Cert)
-	if _, err := cert.Verify(x509.VerifyOptions{Roots: oldRoots, CurrentTime: Epoch.AddDate(1, 0, 0)}); err != nil {
-		t.Error(err)
-	}
-	if again := openAt(t, dir, Epoch.AddDate(1, 0, 0)); string(again.CertPEM()) != string(a.CertPEM()) {
-		t.Error("reissued at the second start")
-	}
 }
 
 // A user-provided CA is left unchanged, and its expiry is reported.

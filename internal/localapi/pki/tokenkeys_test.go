@@ -35,27 +35,19 @@ func TestTokenKeyIsRetained(t *testing.T) {
 	}
 }
 
-// 0.1.0 and 0.2.0 wrote an ECDSA key.
-func TestReleasedTokenKey(t *testing.T) {
+// The previous key only verifies, and may be an ECDSA key.
+func TestPreviousTokenKey(t *testing.T) {
 	dir := t.TempDir()
-	released, err := newKey()
+	previous, err := newKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := open(t, dir).saveKey("sa", released); err != nil {
+	if err := open(t, dir).saveKey("sa-previous", previous); err != nil {
 		t.Fatal(err)
 	}
-	if keys := tokenKeys(t, dir); len(keys) != 1 || !released.Equal(keys[0]) {
-		t.Fatal("the upgrade changed the key")
-	}
-	for range 2 {
-		if err := open(t, dir).UseRSATokenKey(); err != nil {
-			t.Fatal(err)
-		}
-		keys := tokenKeys(t, dir)
-		if _, ok := keys[0].(*rsa.PrivateKey); !ok || len(keys) != 2 || !released.Equal(keys[1]) {
-			t.Errorf("got %d keys, the first a %T; want an RSA key and the released one", len(keys), keys[0])
-		}
+	keys := tokenKeys(t, dir)
+	if _, ok := keys[0].(*rsa.PrivateKey); !ok || len(keys) != 2 || !previous.Equal(keys[1]) {
+		t.Errorf("got %d keys, the first a %T; want an RSA key and the previous one", len(keys), keys[0])
 	}
 }
 

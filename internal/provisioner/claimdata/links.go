@@ -99,11 +99,16 @@ func (s *Session) isRedirected(v *Volume) (found bool) {
 
 // writableAbove returns a directory above a file that a container can write, or "". The file's parent has no symlinks.
 func (s *Session) writableAbove(file string) string {
-	return s.dirAbove(file, s.writableDirs(slices.Concat(s.writable, s.writableByObjects)))
+	paths := slices.Clone(s.writable)
+	for _, objects := range s.stores {
+		paths = append(paths, objects.WritablePaths()...)
+	}
+	return s.WritableAbove(file, paths)
 }
 
-// dirAbove returns the one of some directories that contains a file, or "". The file's parent has no symlinks.
-func (g *Gate) dirAbove(file string, dirs []string) string {
+// WritableAbove returns a directory above a file that a container can write, or "". paths are the paths of the
+// containers' volumes outside the pools. The file's parent has no symlinks.
+func (g *Gate) WritableAbove(file string, paths []string) string {
 	var ancestors []fs.FileInfo
 	for dir := filepath.Dir(file); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Lstat(dir); err == nil {
@@ -112,7 +117,7 @@ func (g *Gate) dirAbove(file string, dirs []string) string {
 	}
 
 	mounts := g.mounts()
-	for _, writable := range dirs {
+	for _, writable := range g.writableDirs(paths) {
 		dir := mounts.Resolve(writable)
 		if dir != "/" && fspath.Within(filepath.Dir(file), dir) {
 			return dir
@@ -131,21 +136,21 @@ func (g *Gate) dirAbove(file string, dirs []string) string {
 
 // writableDirs returns the directories in which containers can create files, given the paths of their volumes. It omits
 // those of the host's system, such as "/" and "/etc", because a container that can write there controls the host anyway.
-func (s *Session) writableDirs(paths []string) []string {
+func (g *Gate) writableDirs(paths []string) []string {
 	// These have the containers' own filesystems, and the volumes that end with their pods.
-	dirs := []string{filepath.Join(s.cfg.Owner.Root, "containerd"), "/var/lib/containerd", s.cfg.PodsDir}
-	dirs = append(dirs, s.managedDirs()...)
+	dirs := []string{filepath.Join(g.cfg.Owner.Root, "containerd"), "/var/lib/containerd", g.cfg.PodsDir}
+	dirs = append(dirs, g.managedDirs()...)
 	for _, path := range paths {
 		if class := pathclass.Of(path); class.IsData() || class == pathclass.Node {
-			dirs = append(dirs, s.confine(path))
+			dirs = append(dirs, g.confine(path))
 		}
 	}
 	return dirs
 }
 
-// writablePaths returns the paths of the host that pods can write. A PersistentVolume counts even without a claim,
+// WritablePaths returns the paths of the host that pods can write. A PersistentVolume counts even without a claim,
 // because it keeps the links that the pods of its last claim have created.
-func (o Objects) writablePaths() []string {
+func (o Objects) WritablePaths() []string {
 	paths := slices.Clone(o.Writable)
 	for _, pv := range o.Volumes {
 		if onHost(pv) {

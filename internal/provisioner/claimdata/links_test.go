@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -189,25 +188,16 @@ func TestLinkOfTheOwnerStaysTrusted(t *testing.T) {
 	wantError(t, read(), "is a symlink")
 }
 
-func TestLinkThatAnEarlierReleaseHasFollowed(t *testing.T) {
-	before, after := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	for name, test := range map[string]struct {
-		lastRead, writableSince time.Time
-		isFollowed              bool
-	}{
-		"older than the backup and the writer": {after, after, true},
-		"newer than the backup":                {before, after, false},
-		"newer than the writer":                {after, before, false},
-		"a writer of unknown age":              {after, time.Time{}, false},
-	} {
+func TestLinkThatWasFollowedIsRecorded(t *testing.T) {
+	for _, want := range []bool{true, false} {
 		n := newTestNode(t)
 		v, srv := linkInFileManager(n)
 		n.objects.Writable = []string{srv}
-		n.objects.WritableSince = FirstTimes{srv: test.writableSince}
+		wasFollowed := func(claim, link string, _ []Objects) bool { return want && claim == v.Claim && link == v.Path }
 		// The second session has only the record.
-		for _, history := range []LinkHistory{{LastRead: map[string]time.Time{v.Claim: test.lastRead}}, {}} {
-			if _, _, err := n.read(v, SessionConfig{LinkHistory: history}); (err == nil) != test.isFollowed {
-				t.Errorf("%s: got %v, want the link to be followed: %t", name, err, test.isFollowed)
+		for _, cfg := range []SessionConfig{{WasFollowed: wasFollowed}, {}} {
+			if _, _, err := n.read(v, cfg); (err == nil) != want {
+				t.Errorf("got %v, want the link to be followed: %t", err, want)
 			}
 		}
 	}

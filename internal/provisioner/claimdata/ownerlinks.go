@@ -14,7 +14,10 @@ import (
 // isOwnersLink reports whether a symlink in the path of a volume may be followed. Its parent has no symlinks.
 func (s *Session) isOwnersLink(v *Volume, link, target string) bool {
 	recorded, ok := s.links.targets[link]
-	return (ok && recorded == target) || s.writableAbove(link) == "" || s.wasFollowed(v, link)
+	if (ok && recorded == target) || s.writableAbove(link) == "" {
+		return true
+	}
+	return s.wasFollowed != nil && s.wasFollowed(v.Claim, link, s.stores)
 }
 
 const linksVersion = 1

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"sync/atomic"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -58,7 +57,9 @@ type SessionConfig struct {
 	Writable []string
 	// RestoredLinks is the [Config.LinksFile] of a node that is being restored, or "".
 	RestoredLinks string
-	LinkHistory   LinkHistory
+	// WasFollowed, if set, is called for a symlink in a claim's path that a container could have created, and that is
+	// not on record. It reports whether the link is the owner's nevertheless. stores are the arguments of SetObjects.
+	WasFollowed func(claim, link string, stores []Objects) bool
 }
 
 // A Session is one command's access to the data of claims.
@@ -68,11 +69,10 @@ type Session struct {
 	progress Progress
 	backups  []string
 
-	writable          []string // see SessionConfig
-	writableByObjects []string // see SetObjects
-	links             ownerLinks
-	lastRead          map[string]time.Time // see LinkHistory
-	writableSince     FirstTimes           // see LinkHistory
+	writable    []string  // see SessionConfig
+	stores      []Objects // see SetObjects
+	links       ownerLinks
+	wasFollowed func(claim, link string, stores []Objects) bool
 
 	podMounts PodMounts // see SetObjects
 	// containers serves only the reads. A replacement of data never relies on mounts that it has read earlier.
@@ -94,8 +94,6 @@ type poolVolume struct {
 
 // Open begins a session, which the caller closes.
 func (g *Gate) Open(cfg SessionConfig) *Session {
-	writableSince := FirstTimes{}
-	maps.Copy(writableSince, cfg.LinkHistory.WritableSince)
 	return &Session{
 		Gate:     g,
 		agent:    cfg.Agent,
@@ -107,9 +105,8 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		frozen:   map[string]bool{},
 
 		containers:    &diskprobe.ContainerCache{},
-		links:         loadOwnerLinks(g.cfg.LinksFile, cfg.RestoredLinks),
-		lastRead:      cfg.LinkHistory.LastRead,
-		writableSince: writableSince,
+		links:       loadOwnerLinks(g.cfg.LinksFile, cfg.RestoredLinks),
+		wasFollowed: cfg.WasFollowed,
 	}
 }
 
@@ -117,13 +114,11 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 // directory. A restore passes the objects of both the present store and the restored one.
 func (s *Session) SetObjects(objects ...Objects) {
 	s.volumes = nil
-	s.writableByObjects = nil
+	s.stores = objects
 	s.podMounts = PodMounts{}
 	for _, o := range objects {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
-		s.writableByObjects = append(s.writableByObjects, o.writablePaths()...)
-		s.writableSince.addObjects(o)
 		maps.Copy(s.podMounts, o.Mounts)
 	}
 }

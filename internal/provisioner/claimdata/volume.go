@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -155,6 +156,19 @@ type Objects struct {
 	// WritableSince has the age of those paths, as far as it is known.
 	WritableSince FirstTimes
 	Mounts        PodMounts
+}
+
+// FirstTimes has, for paths of the host, the creation time of the oldest object that lets pods write there.
+type FirstTimes map[string]time.Time
+
+// Add records that an object of some age lets pods write to paths.
+func (f FirstTimes) Add(created time.Time, paths ...string) {
+	for _, path := range paths {
+		path = filepath.Clean(path)
+		if first, ok := f[path]; !ok || created.Before(first) {
+			f[path] = created
+		}
+	}
 }
 
 // List returns the volumes of the bound claims, sorted by claim, and the data that they do not cover.

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 )
 
 const (
@@ -218,7 +218,7 @@ func (e *episodes) ended() []control.PastProblem {
 type file struct {
 	Version  int       `json:"version"`
 	Problems []episode `json:"problems"`
-	// Masked is absent from the files of 0.7.0 and earlier, whose messages may have secrets in Helm's errors.
+	// Masked is always written as true. A file without it needs [migrate.ProblemMessage].
 	Masked bool `json:"masked,omitempty"`
 }
 
@@ -229,7 +229,7 @@ func load(path string) (episodes, error) {
 	}
 	if !f.Masked {
 		for i := range f.Problems {
-			f.Problems[i].Message = helmerror.RemoveFromProblem(f.Problems[i].Problem)
+			f.Problems[i].Message = migrate.ProblemMessage(f.Problems[i].Problem)
 		}
 	}
 	return episodes{list: f.Problems, changed: !f.Masked && len(f.Problems) > 0}, err
