@@ -208,7 +208,7 @@ func (f *localFS) loadFile(path string, in input) ([]byte, error) {
 // withoutEscapes encodes JSON again, because kustomize reads it as YAML, which has neither `\/` nor surrogate pairs.
 // It returns any other text unchanged.
 func withoutEscapes(data []byte) []byte {
-	text := bytes.TrimPrefix(data, []byte("\uFEFF"))
+	text := textfile.DecodeVerbatim(data)
 	if !bytes.Contains(text, []byte(`\`)) || !json.Valid(text) {
 		return data
 	}

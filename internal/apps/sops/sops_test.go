@@ -57,7 +57,7 @@ func TestDecrypter(t *testing.T) {
 		{"one of several keys", valid, otherIdentity + "\n" + identity, ""},
 		{"renamed object", strings.Replace(valid, "name: db", "name: prod-db", 1), identity, ""},
 		{"second document", encrypt(t, "{apiVersion: v1, kind: Secret, metadata: {name: first}}\n---\n"+secret+"stringData: {password: hunter2}\n"), identity, ""},
-		{"UTF-16 key", valid, strings.Join(strings.Split("  "+identity+" \r\n", ""), "\x00") + "\x00", ""},
+		{"UTF-16 key", valid, "\xff\xfe" + strings.Join(strings.Split("  "+identity+" \r\n", ""), "\x00") + "\x00", ""},
 		{"public key", valid, recipient, "only a public key"},
 		{"cut key", valid, identity[:60], "mistyped key in line 1"},
 		{"another key", valid, otherIdentity, "not encrypted for a key in"},

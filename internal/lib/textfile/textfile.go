@@ -5,11 +5,13 @@ package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"regexp"
-	"unicode/utf16"
+	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -23,47 +25,33 @@ type Error struct {
 
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %s; %s", e.Line, e.Message, e.Hint) }
 
-const (
-	bom      = "\uFEFF"
-	dosEOF   = "\x1a"
-	saveHint = "save the file as UTF-8"
-)
-
-var (
-	// A CRLF file that is converted to CRLF again ends its lines with CR CR LF.
-	lineEnding = regexp.MustCompile(`\r+\n|\r`)
-	// Concatenating files leaves byte order marks at the start of lines.
-	leadingBOM = regexp.MustCompile("(?m)^" + bom + "+")
-)
-
-// Decode converts UTF-8, UTF-16 or UTF-32 text with any line ending to UTF-8
-// with LF line endings and without byte order marks. Line numbers are preserved.
-// The result may share memory with data. A legacy 8-bit encoding cannot be
-// identified, and is an [*Error] like any other malformed text.
+// Decode is [DecodeVerbatim] for text that must be valid. A legacy 8-bit encoding cannot be
+// identified, and is an [*Error].
 func Decode(data []byte) ([]byte, error) {
 	if err := CheckGitCrypt(data); err != nil {
 		return nil, err
 	}
-	text, failure := toUTF8(data)
-	if bytes.IndexByte(text, '\r') >= 0 {
-		text = lineEnding.ReplaceAllLiteral(text, []byte("\n"))
+	text := DecodeVerbatim(data)
+	n := 0
+	for line := range bytes.Lines(text) {
+		n++
+		if !utf8.Valid(line) {
+			return nil, &Error{Line: n, Message: "a character is not valid UTF-8", Hint: "save the file as UTF-8"}
+		}
 	}
-	if failure != "" {
-		return nil, &Error{Line: 1 + bytes.Count(text, []byte("\n")), Message: failure, Hint: saveHint}
-	}
-	if bytes.Contains(text, []byte(bom)) {
-		text = leadingBOM.ReplaceAllLiteral(text, nil)
-	}
-	return bytes.TrimRight(text, dosEOF), nil
+	return text, nil
 }
 
-// DecodeVerbatim is like [Decode], but retains the bytes of a legacy 8-bit encoding. It is for files whose
-// bytes matter and not their characters, as in a password.
+var lineEndings = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+
+// DecodeVerbatim converts UTF-8, or UTF-16 with a byte order mark, to UTF-8 with LF line endings and without that
+// mark. It keeps the bytes of a legacy 8-bit encoding, so it also suits a password.
 func DecodeVerbatim(data []byte) []byte {
-	if text, err := Decode(data); err == nil {
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // Its decoders return no error.
+	if bytes.IndexByte(text, '\r') < 0 {
 		return text
 	}
-	return lineEnding.ReplaceAllLiteral(bytes.TrimPrefix(data, []byte(bom)), []byte("\n"))
+	return []byte(lineEndings.Replace(string(text)))
 }
 
 // CheckGitCrypt returns an [*Error] if data is the ciphertext that git-crypt commits in place of a file.
@@ -84,74 +72,6 @@ func DecodeConfig(data []byte) ([]byte, error) {
 		return nil, err
 	}
 	return text, nil
-}
-
-// toUTF8 detects the encoding as YAML specifies: from a byte order mark, or from
-// the zero bytes of a first ASCII character. If the text is malformed, it
-// returns the valid prefix and a message.
-func toUTF8(data []byte) (text []byte, failure string) {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) >= 4 && startsText(order.Uint32(data)) {
-			return fromUTF32(data, order)
-		}
-	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) >= 2 && startsText(uint32(order.Uint16(data))) {
-			return fromUTF16(data, order)
-		}
-	}
-
-	if utf8.Valid(data) {
-		return data, ""
-	}
-	for i := 0; ; {
-		r, size := utf8.DecodeRune(data[i:])
-		if r == utf8.RuneError && size == 1 {
-			return data[:i], "a character is not valid UTF-8"
-		}
-		i += size
-	}
-}
-
-// startsText reports whether a code unit is a byte order mark or an ASCII character other than NUL.
-func startsText(unit uint32) bool {
-	isASCII := unit > 0 && unit < utf8.RuneSelf
-	return isASCII || unit == 0xFEFF
-}
-
-func fromUTF16(data []byte, order binary.ByteOrder) (text []byte, failure string) {
-	for len(data) >= 2 {
-		r := rune(order.Uint16(data))
-		size := 2
-		if utf16.IsSurrogate(r) {
-			if len(data) < 4 {
-				break
-			}
-			r = utf16.DecodeRune(r, rune(order.Uint16(data[2:])))
-			size = 4
-			if r == utf8.RuneError {
-				break
-			}
-		}
-		text = utf8.AppendRune(text, r)
-		data = data[size:]
-	}
-
-	if len(data) > 0 {
-		return text, "truncated or invalid UTF-16"
-	}
-	return text, ""
-}
-
-func fromUTF32(data []byte, order binary.ByteOrder) (text []byte, failure string) {
-	for len(data) >= 4 && utf8.ValidRune(rune(order.Uint32(data))) {
-		text = utf8.AppendRune(text, rune(order.Uint32(data)))
-		data = data[4:]
-	}
-	if len(data) > 0 {
-		return text, "truncated or invalid UTF-32"
-	}
-	return text, ""
 }
 
 // oddSpace matches a Unicode space where YAML and JSON need an ASCII one: in the

@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 )
 
+const bom = "\uFEFF"
+
 func utf16Of(order binary.AppendByteOrder, s string) string {
 	var b []byte
 	for _, unit := range utf16.Encode([]rune(s)) {
@@ -17,29 +19,18 @@ func utf16Of(order binary.AppendByteOrder, s string) string {
 	return string(b)
 }
 
-func utf32Of(order binary.AppendByteOrder, s string) string {
-	var b []byte
-	for _, r := range s {
-		b = order.AppendUint32(b, uint32(r))
-	}
-	return string(b)
-}
-
-// encodings returns s in every encoding, with and without a byte order mark.
+// encodings returns s in every encoding.
 func encodings(s string) map[string]string {
 	all := map[string]string{"UTF-8": s, "UTF-8 with BOM": bom + s}
 	for _, order := range []binary.AppendByteOrder{binary.LittleEndian, binary.BigEndian} {
-		all["UTF-16 "+order.String()] = utf16Of(order, s)
 		all["UTF-16 "+order.String()+" with BOM"] = utf16Of(order, bom+s)
-		all["UTF-32 "+order.String()] = utf32Of(order, s)
-		all["UTF-32 "+order.String()+" with BOM"] = utf32Of(order, bom+s)
 	}
 	return all
 }
 
 func TestDecode(t *testing.T) {
 	const want = "a: café 🙂\n\nb: |\n  x\n"
-	for _, ending := range []string{"\n", "\r\n", "\r", "\r\r\n"} {
+	for _, ending := range []string{"\n", "\r\n", "\r"} {
 		for name, in := range encodings(strings.ReplaceAll(want, "\n", ending)) {
 			if got, err := Decode([]byte(in)); err != nil || string(got) != want {
 				t.Errorf("%s, ending %q: got %q, %v", name, ending, got, err)
@@ -47,11 +38,9 @@ func TestDecode(t *testing.T) {
 		}
 	}
 	for in, want := range map[string]string{
-		"":                                   "",
-		"a\r\nb\rc\n":                        "a\nb\nc\n",
-		bom + "a: 1\n" + bom + "---\nb: 2\n": "a: 1\n---\nb: 2\n",
-		"a: x" + bom + "y\n":                 "a: x" + bom + "y\n",
-		"a: 1\r\n\x1a":                       "a: 1\n",
+		"":                   "",
+		"a\r\nb\rc\n":        "a\nb\nc\n",
+		"a: x" + bom + "y\n": "a: x" + bom + "y\n",
 	} {
 		if got, err := Decode([]byte(in)); err != nil || string(got) != want {
 			t.Errorf("Decode(%q) = %q, %v; want %q", in, got, err, want)
@@ -59,14 +48,16 @@ func TestDecode(t *testing.T) {
 	}
 }
 
+func TestDecodeVerbatimKeepsLatin1(t *testing.T) {
+	if got := DecodeVerbatim([]byte(bom + "caf\xe9\r\n")); string(got) != "caf\xe9\n" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestDecodeConfigErrors(t *testing.T) {
 	const noBreak = ": the line contains a no-break space (U+00A0); replace it with an ordinary space"
-	le := binary.LittleEndian
 	for _, tt := range []struct{ name, in, want string }{
 		{"Latin-1", "a: 1\r# caf\xe9\r", "line 2: a character is not valid UTF-8; save the file as UTF-8"},
-		{"half a UTF-16 unit", utf16Of(le, bom+"a\nb")[:7], "line 2: truncated or invalid UTF-16; save the file as UTF-8"},
-		{"unpaired surrogate", utf16Of(le, bom+"a") + "\x00\xd8a\x00", "line 1: truncated or invalid UTF-16; save the file as UTF-8"},
-		{"half a UTF-32 unit", utf32Of(le, "ab")[:6], "line 1: truncated or invalid UTF-32; save the file as UTF-8"},
 		{"indentation", "a:\n\u00a0\u00a0b: 1\n", "line 2" + noBreak},
 		{"after a colon", "a:\u00a01\n", "line 1" + noBreak},
 		{"before a colon", "a\u00a0: 1\n", "line 1" + noBreak},
@@ -101,10 +92,9 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if !utf8.Valid(text) || bytes.Contains(text, []byte("\r")) || bytes.HasPrefix(text, []byte(bom)) {
+		if !utf8.Valid(text) || bytes.Contains(text, []byte("\r")) {
 			t.Fatalf("not normalized: %q", text)
 		}
-		// Detection without a byte order mark relies on the first two characters.
 		want := "a:" + string(text)
 		for name, in := range encodings(want) {
 			if got, err := Decode([]byte(in)); err != nil || string(got) != want {

@@ -236,11 +236,5 @@ func (b *build) read(path string, forGenerator bool) ([]byte, error) {
 	}
 }
 
-// isPlainText reports whether data is UTF-8 with at least one newline and no NUL byte.
-func isPlainText(data []byte) bool {
-	hasNUL := bytes.IndexByte(data, 0) >= 0
-	if hasNUL || !utf8.Valid(data) {
-		return false
-	}
-	return bytes.IndexByte(data, '\n') >= 0
-}
+// isPlainText reports whether data is UTF-8 with at least one newline.
+func isPlainText(data []byte) bool { return utf8.Valid(data) && bytes.IndexByte(data, '\n') >= 0 }

@@ -64,9 +64,7 @@ func outlineOf(problems []manifest.Problem, data []byte) Outline {
 }
 
 func (o *Outline) search(data []byte) {
-	if text, err := textfile.Decode(data); err == nil {
-		data = text
-	}
+	data = textfile.DecodeVerbatim(data)
 	o.Kinds = slices.AppendSeq(o.Kinds, distinctMatches(kindField, data))
 	o.Names = slices.AppendSeq(o.Names, distinctMatches(nameField, data))
 	if len(o.Kinds) == 0 && bytes.Contains(data, []byte("apiVersion")) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // responseName is the file name of a response. The URL's suffix does not indicate the format.
@@ -14,7 +15,7 @@ const responseName = "response"
 // parse decodes a non-blank body. It returns a failure for a web page, and for a body that has no
 // document, no problem and no explicit empty list.
 func (u *URL) parse(r response) (payload, error) {
-	trimmed := bytes.TrimLeft(r.body, "\uFEFF \t\r\n")
+	trimmed := bytes.TrimSpace(textfile.DecodeVerbatim(r.body))
 	if bytes.HasPrefix(trimmed, []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}

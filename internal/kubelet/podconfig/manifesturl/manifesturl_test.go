@@ -208,7 +208,7 @@ func bad() map[string]struct {
 		"YAML cut after a key":          {text(pod("a", "1") + "---\napiVersion: v1\nkind: Pod\nmetadata:\n"), "metadata.name"},
 		"YAML cut after another name":   {text(pod("a", "1") + "---\napiVersion: v1\nkind: Pod\nmetadata:\n  name: bb"), "default/bb"},
 		"JSON cut":                      {text(`{"apiVersion":"v1","kind":"PodList","items":[` + podJSON("a", "1") + `,{"apiV`), "JSON"},
-		"garbage":                       {text("\x00\x01\x02 \xff"), "invalid UTF-16"},
+		"garbage":                       {text("\x00\x01\x02 \xff"), "not valid UTF-8"},
 		"control characters":            {text("\x01\x02 \x03"), "YAML"},
 		"text":                          {text("it works!"), "expected an object"},
 		"a web page":                    {text("<!DOCTYPE html><html><body>please log in</body></html>"), "a web page"},
