@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // minWidth is the narrowest terminal that text is fitted to.
@@ -18,9 +18,7 @@ const minWidth = 40
 func Width(w io.Writer) int {
 	columns, _ := strconv.Atoi(os.Getenv("COLUMNS")) // 0 unless it is a number
 	if file, ok := w.(*os.File); ok && columns <= 0 {
-		if size, err := unix.IoctlGetWinsize(int(file.Fd()), unix.TIOCGWINSZ); err == nil {
-			columns = int(size.Col)
-		}
+		columns, _, _ = term.GetSize(int(file.Fd())) // 0 unless it is a terminal
 	}
 	if columns <= 0 {
 		return 0

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 )
@@ -40,11 +41,7 @@ func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTermin
 // isTerminal reports whether a reader or a writer is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // Step prints a line of text.

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -19,8 +20,8 @@ const (
 //
 // MemAvailable excludes the kernel's own memory and its reserves, which together can exceed an eviction threshold.
 // It also excludes swap and the cache of ZFS, so on a host that has them it can be low without any shortage.
-func (h *Host) availableMemory(meminfo map[string]int64) int64 {
-	available := meminfo["MemAvailable"] + h.swappableMemory(meminfo)
+func (h *Host) availableMemory(meminfo *procfs.Meminfo) int64 {
+	available := sum(meminfo.MemAvailableBytes) + h.swappableMemory(meminfo)
 	if arc := shrinkableARC(h.readTrimmed("proc/spl/kstat/zfs/arcstats")); arc > 0 && !h.hasContainerMeminfo() {
 		available += arc
 	}
@@ -37,8 +38,8 @@ func (h *Host) hasContainerMeminfo() bool {
 
 // swappableMemory returns how many bytes the kernel can free by swapping. SwapCached does not count: once no swap
 // is free, the kernel stops reclaiming anonymous pages, and runs the OOM killer in spite of a large swap cache.
-func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
-	free := meminfo["SwapFree"]
+func (h *Host) swappableMemory(meminfo *procfs.Meminfo) int64 {
+	free := sum(meminfo.SwapFreeBytes)
 	if free == 0 {
 		return 0
 	}
@@ -49,7 +50,7 @@ func (h *Host) swappableMemory(meminfo map[string]int64) int64 {
 		free -= int64(float64(space) * cost)
 	}
 
-	anon := meminfo["Active(anon)"] + meminfo["Inactive(anon)"]
+	anon := sum(meminfo.ActiveAnonBytes, meminfo.InactiveAnonBytes)
 	if h.Unswappable != nil {
 		anon -= h.Unswappable()
 	}

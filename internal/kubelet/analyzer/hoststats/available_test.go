@@ -48,12 +48,12 @@ func TestKernelEstimate(t *testing.T) {
 				"MemTotal": total << 20, "MemAvailable": tc.memAvailable << 20, "SwapFree": tc.swapFree << 20,
 				"AnonPages": tc.anon << 20, "Inactive(anon)": tc.anon << 20, "SwapCached": tc.swapCached << 20,
 			}
-			if got, want := int64(*h.memoryOf(meminfo).AvailableBytes>>20), total-tc.anon-tc.swapCached; got != want {
+			if got, want := int64(*h.memoryOf(meminfoOf(t, meminfo)).AvailableBytes>>20), total-tc.anon-tc.swapCached; got != want {
 				t.Errorf("by upstream's definition %d MiB are available, want %d", got, want)
 			}
 
 			h.MemoryModel = KernelEstimate
-			memory := h.memoryOf(meminfo)
+			memory := h.memoryOf(meminfoOf(t, meminfo))
 			if got, used := *memory.AvailableBytes>>20, *memory.WorkingSetBytes>>20; got != tc.want || got+used != total {
 				t.Errorf("%d MiB are available and %d used, want %d and the rest", got, used, tc.want)
 			}
@@ -70,7 +70,7 @@ func TestMemoryModels(t *testing.T) {
 	for model, want := range map[MemoryModel]uint64{Upstream: 400, KernelEstimate: 550} {
 		h := fakeHost(t, nil)
 		h.MemoryModel = model
-		memory := h.memoryOf(meminfo)
+		memory := h.memoryOf(meminfoOf(t, meminfo))
 		if got, used := *memory.AvailableBytes>>20, *memory.WorkingSetBytes>>20; got != want || got+used != 4000 {
 			t.Errorf("model %d: %d MiB are available and %d used, want %d and the rest", model, got, used, want)
 		}

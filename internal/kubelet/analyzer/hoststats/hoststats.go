@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -74,7 +75,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 
 	capacity := v1.ResourceList{
 		v1.ResourceCPU:              *resource.NewQuantity(h.cpus(), resource.DecimalSI),
-		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
+		v1.ResourceMemory:           *resource.NewQuantity(sum(meminfo.MemTotalBytes), resource.BinarySI),
 		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks*uint64(disk.Frsize)), resource.BinarySI),
 	}
 	h.limitCapacity(capacity)
@@ -91,7 +92,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 		OperatingSystem: runtime.GOOS,
 		Architecture:    runtime.GOARCH,
 	}
-	if swap := meminfo["SwapTotal"]; swap > 0 {
+	if swap := sum(meminfo.SwapTotalBytes); swap > 0 {
 		info.Swap = &v1.NodeSwapStatus{Capacity: &swap}
 	}
 	return capacity, info, nil
@@ -116,8 +117,8 @@ func (h *Host) Free() (stats.NodeStats, error) {
 		return stats.NodeStats{}, err
 	}
 
-	swapTotal := uint64(meminfo["SwapTotal"])
-	swapFree := min(uint64(meminfo["SwapFree"]), swapTotal)
+	swapTotal := uint64(sum(meminfo.SwapTotalBytes))
+	swapFree := min(uint64(sum(meminfo.SwapFreeBytes)), swapTotal)
 	return stats.NodeStats{
 		Memory: memory,
 		Rlimit: &stats.RlimitStats{MaxPID: &maxPID, NumOfRunningProcesses: &tasks},
@@ -129,13 +130,13 @@ func (h *Host) Free() (stats.NodeStats, error) {
 // anonymous memory plus the page cache, so kernel caches do not count as used. The working set is
 // the usage without inactive file pages. All other memory is available, except for reserved huge pages.
 // It applies [Host.MemoryModel].
-func (h *Host) memoryOf(meminfo map[string]int64) *stats.MemoryStats {
-	anon := meminfo["AnonPages"]
-	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
-	workingSet := max(usage-meminfo["Inactive(file)"], 0)
-	total := max(meminfo["MemTotal"]-meminfo["Hugetlb"], 0)
+func (h *Host) memoryOf(meminfo *procfs.Meminfo) *stats.MemoryStats {
+	anon := sum(meminfo.AnonPagesBytes)
+	usage := anon + sum(meminfo.CachedBytes, meminfo.BuffersBytes, meminfo.SwapCachedBytes)
+	workingSet := max(usage-sum(meminfo.InactiveFileBytes), 0)
+	total := max(sum(meminfo.MemTotalBytes)-sum(meminfo.HugetlbBytes), 0)
 	available := max(total-workingSet, 0)
-	if _, known := meminfo["MemAvailable"]; known && h.MemoryModel == KernelEstimate {
+	if meminfo.MemAvailable != nil && h.MemoryModel == KernelEstimate {
 		available = min(h.availableMemory(meminfo), total)
 		workingSet = total - available
 	}
@@ -196,37 +197,33 @@ func (h *Host) maxTasks() (int64, error) {
 	return limit, nil
 }
 
-// meminfo returns the values of /proc/meminfo in bytes.
-func (h *Host) meminfo() (map[string]int64, error) {
-	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/meminfo"))
+// proc opens the host's /proc.
+func (h *Host) proc() (procfs.FS, error) { return procfs.NewFS(filepath.Join("/", h.root, "proc")) }
+
+// meminfo returns the values of /proc/meminfo.
+func (h *Host) meminfo() (*procfs.Meminfo, error) {
+	proc, err := h.proc()
 	if err != nil {
 		return nil, err
 	}
-	values := parseMeminfo(content)
-	for _, key := range []string{"MemTotal", "AnonPages"} {
-		if _, ok := values[key]; !ok {
-			return nil, fmt.Errorf("/proc/meminfo has no %s", key)
-		}
+	meminfo, err := proc.Meminfo()
+	if err != nil {
+		return nil, err
 	}
-	return values, nil
+	if meminfo.MemTotal == nil || meminfo.AnonPages == nil {
+		return nil, errors.New("/proc/meminfo has no MemTotal or no AnonPages")
+	}
+	return &meminfo, nil
 }
 
-// parseMeminfo converts lines of the form `Name: 123 kB` to bytes. It skips other lines and values
-// that would overflow.
-func parseMeminfo(content []byte) map[string]int64 {
-	values := map[string]int64{}
-	for line := range bytes.Lines(content) {
-		name, rest, _ := strings.Cut(string(line), ":")
-		number, isKB := strings.CutSuffix(strings.TrimSpace(rest), " kB")
-		n, err := strconv.ParseInt(number, 10, 64)
-		wellFormed := err == nil && isKB
-		inRange := n >= 0 && n <= 1<<52
-		if !wellFormed || !inRange {
-			continue
+// sum adds values of /proc/meminfo. A value that the kernel does not report counts as 0.
+func sum(values ...*uint64) (total int64) {
+	for _, value := range values {
+		if value != nil {
+			total += int64(*value)
 		}
-		values[name] = n << 10
 	}
-	return values
+	return total
 }
 
 // tasks returns the number of processes and threads. The fourth field of /proc/loadavg is

@@ -1,11 +1,14 @@
 package hoststats
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
@@ -25,6 +28,20 @@ func fakeHost(t *testing.T, files map[string]string) *Host {
 		}
 	}
 	return &Host{dir: root, root: root}
+}
+
+// meminfoOf returns a /proc/meminfo with values in bytes.
+func meminfoOf(t *testing.T, values map[string]int64) *procfs.Meminfo {
+	t.Helper()
+	var text strings.Builder
+	for name, value := range values {
+		fmt.Fprintf(&text, "%s: %d\n", name, value)
+	}
+	meminfo, err := fakeHost(t, map[string]string{"proc/meminfo": text.String()}).meminfo()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return meminfo
 }
 
 var files = map[string]string{
@@ -99,7 +116,7 @@ func TestAvailableMemory(t *testing.T) {
 		"huge pages":       {map[string]int64{"MemTotal": 1000, "AnonPages": 100, "Hugetlb": 600}, 300},
 		"exhausted":        {map[string]int64{"MemTotal": 1000, "AnonPages": 500, "Hugetlb": 600}, 0},
 	} {
-		if got := *new(Host).memoryOf(test.meminfo).AvailableBytes; got != test.want {
+		if got := *new(Host).memoryOf(meminfoOf(t, test.meminfo)).AvailableBytes; got != test.want {
 			t.Errorf("%s: %d bytes available, want %d", name, got, test.want)
 		}
 	}
@@ -163,16 +180,4 @@ func TestUnreadable(t *testing.T) {
 			}
 		})
 	}
-}
-
-func FuzzParseMeminfo(f *testing.F) {
-	f.Add([]byte(files["proc/meminfo"]))
-	f.Add([]byte("MemTotal: 9223372036854775807 kB\n:\n"))
-	f.Fuzz(func(t *testing.T, content []byte) {
-		for name, value := range parseMeminfo(content) {
-			if value < 0 {
-				t.Errorf("%q = %d", name, value)
-			}
-		}
-	})
 }

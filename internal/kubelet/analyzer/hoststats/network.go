@@ -1,11 +1,8 @@
 package hoststats
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,46 +16,28 @@ import (
 // Interfaces returns the counters of the interfaces in a process's network namespace, except
 // loopback and the host's ends of container networks. PID 0 means the current process.
 func (h *Host) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
-	content, err := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "net/dev"))
+	proc, err := h.process(process)
 	if err != nil {
 		return nil, err
 	}
-	return parseInterfaces(content), nil
-}
+	devices, err := proc.NetDev()
+	if err != nil {
+		return nil, err
+	}
 
-// parseInterfaces parses /proc/net/dev. Each name is followed by eight receive counters and eight
-// transmit counters, of which the first four are bytes, packets, errors and drops.
-func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 	var all []cadvisormetrics.Interface
-	for line := range bytes.Lines(content) {
-		name, rest, ok := strings.Cut(string(line), ":")
-		name = strings.TrimSpace(name)
-		fields := strings.Fields(rest)
-		hasCounters := ok && len(fields) >= 16
-		if !hasCounters || isInternal(name) {
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if isInternal(name) {
 			continue
 		}
-
-		var n [16]uint64
-		valid := true
-		for i := range n {
-			number, err := strconv.ParseUint(fields[i], 10, 64)
-			if err != nil {
-				valid = false
-				break
-			}
-			n[i] = number
-		}
-		if !valid {
-			continue
-		}
+		d := devices[name]
 		all = append(all, cadvisormetrics.Interface{
 			Name:     name,
-			Received: cadvisormetrics.Traffic{Bytes: &n[0], Packets: &n[1], Errors: &n[2], Dropped: &n[3]},
-			Sent:     cadvisormetrics.Traffic{Bytes: &n[8], Packets: &n[9], Errors: &n[10], Dropped: &n[11]},
+			Received: cadvisormetrics.Traffic{Bytes: &d.RxBytes, Packets: &d.RxPackets, Errors: &d.RxErrors, Dropped: &d.RxDropped},
+			Sent:     cadvisormetrics.Traffic{Bytes: &d.TxBytes, Packets: &d.TxPackets, Errors: &d.TxErrors, Dropped: &d.TxDropped},
 		})
 	}
-	return all
+	return all, nil
 }
 
 // isInternal reports whether cAdvisor omits an interface.
@@ -117,18 +96,16 @@ func (f routeFormat) defaultInterface(table string) (name string) {
 
 // BootTime returns when the host booted.
 func (h *Host) BootTime() (time.Time, error) {
-	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/stat"))
+	proc, err := h.proc()
 	if err != nil {
 		return time.Time{}, err
 	}
-	for line := range bytes.Lines(content) {
-		if text, ok := strings.CutPrefix(string(line), "btime "); ok {
-			seconds, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
-			if err != nil {
-				return time.Time{}, fmt.Errorf("read /proc/stat: %w", err)
-			}
-			return time.Unix(seconds, 0), nil
-		}
+	stat, err := proc.Stat()
+	if err != nil {
+		return time.Time{}, err
 	}
-	return time.Time{}, errors.New("/proc/stat has no btime")
+	if stat.BootTime == 0 {
+		return time.Time{}, errors.New("/proc/stat has no btime")
+	}
+	return time.Unix(int64(stat.BootTime), 0), nil
 }

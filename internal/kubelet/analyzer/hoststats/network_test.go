@@ -16,7 +16,6 @@ const netDev = `Inter-|   Receive                                               
   eth0:1000 2 3 4 5 6 7 8 2000 10 11 12 13 14 15 16
 veth1a2b: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16
 docker0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16
- bad: x
 `
 
 const (
@@ -78,15 +77,4 @@ func TestBootTime(t *testing.T) {
 	if got, err := New("/").BootTime(); err != nil || got.After(time.Now()) {
 		t.Errorf("this machine: %v, %v", got, err)
 	}
-}
-
-func FuzzParseInterfaces(f *testing.F) {
-	f.Add([]byte(netDev))
-	f.Fuzz(func(t *testing.T, content []byte) {
-		for _, i := range parseInterfaces(content) {
-			if i.Name == "lo" || strings.ContainsAny(i.Name, ":\n") {
-				t.Errorf("%+v", i)
-			}
-		}
-	})
 }

@@ -2,7 +2,6 @@ package hoststats
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
@@ -27,44 +27,49 @@ const ticksPerSecond = 100
 // the current process. CPU time has a resolution of 10 ms. The working set equals the resident set,
 // because the kernel does not report reclaimable memory per process.
 func (h *Host) Process(process int) (stats.ContainerStats, error) {
-	pid := procName(process)
-	dir := filepath.Join("/", h.root, "proc", pid)
-	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
+	proc, err := h.process(process)
 	if err != nil {
 		return stats.ContainerStats{}, err
 	}
-	status, err := os.ReadFile(filepath.Join(dir, "status"))
+	stat, err := proc.Stat()
+	if err != nil {
+		return stats.ContainerStats{}, fmt.Errorf("read /proc/%d/stat: %w", proc.PID, err)
+	}
+	status, err := proc.NewStatus()
 	if err != nil {
 		return stats.ContainerStats{}, err
+	}
+	if status.VmRSS == 0 {
+		return stats.ContainerStats{}, fmt.Errorf("process %d has no resident memory: it has exited", proc.PID)
 	}
 	boot, err := h.BootTime()
 	if err != nil {
 		return stats.ContainerStats{}, err
 	}
-	p, err := parseStat(string(stat))
-	if err != nil {
-		return stats.ContainerStats{}, fmt.Errorf("read /proc/%s/stat: %w", pid, err)
-	}
 
+	const tick = time.Second / ticksPerSecond
 	now := metav1.Now()
-	memory := parseMeminfo(status)
-	if memory["VmRSS"] == 0 {
-		return stats.ContainerStats{}, fmt.Errorf("process %s has no resident memory: it has exited", pid)
-	}
-	inBytes := func(name string) *uint64 {
-		n := uint64(memory[name])
-		return &n
-	}
-	sinceBoot := time.Duration(p.started) * (time.Second / ticksPerSecond)
 	return stats.ContainerStats{
-		StartTime: metav1.NewTime(boot.Add(sinceBoot)),
-		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(p.cpuTime * uint64(time.Second/ticksPerSecond))},
+		StartTime: metav1.NewTime(boot.Add(time.Duration(stat.Starttime) * tick)),
+		CPU:       &stats.CPUStats{Time: now, UsageCoreNanoSeconds: new(uint64(stat.UTime+stat.STime) * uint64(tick))},
 		Memory: &stats.MemoryStats{
-			Time: now, UsageBytes: inBytes("VmRSS"), WorkingSetBytes: inBytes("VmRSS"), RSSBytes: inBytes("RssAnon"),
-			PageFaults: &p.faults, MajorPageFaults: &p.majorFaults,
+			Time: now, UsageBytes: new(status.VmRSS), WorkingSetBytes: new(status.VmRSS), RSSBytes: new(status.RssAnon),
+			PageFaults: new(uint64(stat.MinFlt)), MajorPageFaults: new(uint64(stat.MajFlt)),
 		},
-		Swap: &stats.SwapStats{Time: now, SwapUsageBytes: inBytes("VmSwap")},
+		Swap: &stats.SwapStats{Time: now, SwapUsageBytes: new(status.VmSwap)},
 	}, nil
+}
+
+// process opens the directory of a process in /proc; 0 means the current process.
+func (h *Host) process(pid int) (procfs.Proc, error) {
+	proc, err := h.proc()
+	if err != nil {
+		return procfs.Proc{}, err
+	}
+	if pid > 0 {
+		return proc.Proc(pid)
+	}
+	return proc.Self()
 }
 
 // Cgroup returns the cgroup v2 path of a process; 0 means the current one. It returns "" if the
@@ -85,32 +90,6 @@ func procName(process int) string {
 		return strconv.Itoa(process)
 	}
 	return "self"
-}
-
-// processStat holds the fields used from /proc/PID/stat.
-type processStat struct {
-	faults, majorFaults uint64
-	cpuTime             uint64 // in ticks
-	started             uint64 // in ticks since boot
-}
-
-// parseStat parses /proc/PID/stat (see proc(5)). The second field, in parentheses, may contain any
-// character.
-func parseStat(text string) (processStat, error) {
-	end := strings.LastIndexByte(text, ')')
-	fields := strings.Fields(text[end+1:])
-	if end < 0 || len(fields) < 20 {
-		return processStat{}, errors.New("too few fields")
-	}
-	var err error
-	// Fields are numbered from 1, as in proc(5). The slice begins with field 3.
-	field := func(number int) uint64 {
-		n, parseErr := strconv.ParseUint(fields[number-3], 10, 64)
-		err = errors.Join(err, parseErr)
-		return n
-	}
-	p := processStat{faults: field(10), majorFaults: field(12), cpuTime: field(14) + field(15), started: field(22)}
-	return p, err
 }
 
 // Files returns a process's open file and socket counts and its open file limit.

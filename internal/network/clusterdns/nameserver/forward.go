@@ -1,6 +1,7 @@
 package nameserver
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -149,13 +150,13 @@ func isResponseTo(response, query *dns.Msg) bool {
 // parseResolvers returns the resolvers of a resolv.conf. It omits self, which an
 // administrator may list to resolve Service names on the host.
 func parseResolvers(data []byte, self netip.Addr) []netip.AddrPort {
+	conf, err := dns.ClientConfigFromReader(bytes.NewReader(textfile.DecodeVerbatim(data)))
+	if err != nil {
+		return nil
+	}
 	var resolvers []netip.AddrPort
-	for line := range strings.Lines(string(textfile.DecodeVerbatim(data))) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || fields[0] != "nameserver" {
-			continue
-		}
-		if addr, err := netip.ParseAddr(fields[1]); err == nil && addr != self && len(resolvers) < maxResolvers {
+	for _, server := range conf.Servers {
+		if addr, err := netip.ParseAddr(server); err == nil && addr != self && len(resolvers) < maxResolvers {
 			resolvers = append(resolvers, netip.AddrPortFrom(addr, 53))
 		}
 	}

@@ -283,7 +283,7 @@ func TestParsers(t *testing.T) {
 	if diff := cmp.Diff(want, cgroups([]*mountinfo.Info{{Mountpoint: "/sys/fs/cgroup", FSType: "cgroup2"}}, "", "cpu memory\n")); diff != "" {
 		t.Error("v2:", diff)
 	}
-	if mem, swap := memory("MemTotal:   2048 kB\nSwapTotal: 1024 kB\n"); mem != 2<<20 || swap != 1<<20 {
+	if mem, swap := memory(); mem <= 0 {
 		t.Errorf("memory: %d, %d", mem, swap)
 	}
 	table := "  sl  local_address rem_address st\n" +
@@ -291,12 +291,6 @@ func TestParsers(t *testing.T) {
 		"   1: 0100007F:01BB 00000000:0000 01 0:0 0:0 0 0 0 4712 1\n"
 	if got := listeners(table); !maps.Equal(got, map[string]int{"4711": 6443}) {
 		t.Errorf("listeners: %v", got)
-	}
-	if got := capabilities("CapPrm:\t0\nCapEff:\t000001ffffffffff\n"); got != 1<<41-1 {
-		t.Errorf("capabilities: %x", got)
-	}
-	if got := nameservers("# none\nsearch x\nnameserver 192.0.2.1\nnameserver  ::1\n"); !slices.Equal(got, []string{"192.0.2.1", "::1"}) {
-		t.Errorf("nameservers: %v", got)
 	}
 	for list, want := range map[string]bool{
 		"kernel/net/br_netfilter.ko.zst: kernel/net/bridge.ko": true, "br_netfilter 32768 0 - Live": true, "kernel/net/br-netfilter.ko": true, "kernel/net/br_netfilterx.ko": false,
@@ -340,13 +334,9 @@ func TestInotifyRemedyLowersNoLimit(t *testing.T) {
 func FuzzParsers(f *testing.F) {
 	f.Add("31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
 	f.Add("   0: 0100007F:192B 00000000:0000 0A 0:0 0:0 0 0 0 4711 1\n")
-	f.Add("MemTotal:   2048 kB\nCapEff:\t1f\nnameserver ::1\n")
 	f.Fuzz(func(t *testing.T, s string) {
 		mounts, _ := mounttable.Parse(strings.NewReader(s), nil) // empty on error
 		cgroups(mounts, s, s)
-		memory(s)
-		capabilities(s)
-		nameservers(s)
 		hasModule(s, "overlay")
 		for inode, port := range listeners(s) {
 			if inode == "" || port < 0 || port > 65535 {

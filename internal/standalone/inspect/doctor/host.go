@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
@@ -153,7 +154,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 // process, and leaves an external runtime and the ports unchecked.
 func ReadFiles(cfg Config, now time.Time) Host {
 	h := Host{Config: cfg, EUID: os.Geteuid(), Now: now}
-	h.Capabilities = capabilities(readText("/proc/self/status"))
+	h.Capabilities = capabilities()
 	if cfg.Endpoint == "" {
 		h.Programs = runtimePrograms(cfg.RuntimeDir, cfg.Programs)
 	}
@@ -164,7 +165,7 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.Kernel = probeKernel()
 	h.Cgroups = cgroups(mounts, readText("/proc/cgroups"), readText("/sys/fs/cgroup/cgroup.controllers"))
 	h.Hybrid = strings.TrimSpace(readText("/sys/fs/cgroup/unified/cgroup.controllers"))
-	h.Memory, h.Swap = memory(readText("/proc/meminfo"))
+	h.Memory, h.Swap = memory()
 	h.Unsynced = unsynced()
 	h.Disk = disk(cfg.Root)
 	h.Disk.MountPoint = mountPointOf(mounts, h.Disk.Path)
@@ -182,6 +183,6 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.InotifyInstances = readNumber("/proc/sys/fs/inotify/max_user_instances")
 	h.PIDs = readNumber("/proc/sys/kernel/pid_max")
 	h.OpenFiles = openFiles(cfg.NodePID)
-	h.Nameservers = nameservers(readText("/etc/resolv.conf"))
+	h.Nameservers = criconfig.ParseResolvConf([]byte(readText("/etc/resolv.conf"))).Servers
 	return h
 }

@@ -10,7 +10,9 @@ import (
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/procread"
 )
@@ -33,33 +35,24 @@ func readNumber(file string) int64 {
 	return n
 }
 
-// capabilities returns the effective capability set in /proc/PID/status.
-func capabilities(status string) uint64 {
-	for line := range strings.Lines(status) {
-		if hex, ok := strings.CutPrefix(line, "CapEff:"); ok {
-			bits, _ := strconv.ParseUint(strings.TrimSpace(hex), 16, 64) // 0 on error
-			return bits
-		}
+// capabilities returns the effective capability set of this process, or 0 if it is unknown.
+func capabilities() uint64 {
+	self, err := procfs.Self()
+	if err != nil {
+		return 0
 	}
-	return 0
+	status, _ := self.NewStatus() // zero on error
+	return status.CapEff
 }
 
-// memory returns the sizes of memory and of swap, in bytes.
-func memory(meminfo string) (mem, swap int64) {
-	for line := range strings.Lines(meminfo) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 {
-			continue
-		}
-		kib, _ := strconv.ParseInt(fields[1], 10, 64) // 0 on error
-		switch fields[0] {
-		case "MemTotal:":
-			mem = kib << 10
-		case "SwapTotal:":
-			swap = kib << 10
-		}
+// memory returns the sizes of memory and of swap in bytes, or zeros if they are unknown.
+func memory() (mem, swap int64) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0, 0
 	}
-	return mem, swap
+	meminfo, _ := proc.Meminfo() // zero on error
+	return int64(ptr.Deref(meminfo.MemTotalBytes, 0)), int64(ptr.Deref(meminfo.SwapTotalBytes, 0))
 }
 
 // cgroups determines which controllers are in which hierarchy. controllers and unified are the
@@ -121,17 +114,6 @@ func isController(controllers, name string) bool {
 		}
 	}
 	return false
-}
-
-// nameservers returns the servers of a resolv.conf.
-func nameservers(conf string) []string {
-	var servers []string
-	for line := range strings.Lines(conf) {
-		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "nameserver" {
-			servers = append(servers, fields[1])
-		}
-	}
-	return servers
 }
 
 // competitors are programs that share ports or firewall rules with a node, or run pods themselves.
