@@ -82,7 +82,7 @@ func (n *node) newServiceManager() (*sdnotify.Notifier, error) {
 		return nil, err
 	}
 	cfg.Ready = n.ready
-	cfg.Degraded = n.api.store.damaged
+	cfg.Degraded = n.api.store.damaged // holdfast-guard reads the error number
 	cfg.Healthy = n.healthy
 	cfg.Status = n.statusLine
 	cfg.Log = n.logger("servicemanager")
@@ -108,7 +108,6 @@ func (n *node) healthy(ctx context.Context) error {
 func (n *node) statusLine(ctx context.Context) string {
 	r := n.report(ctx)
 	if n.api.store.isDamaged() {
-		// The first four words must not change: holdfast-guard searches the line for them.
 		return "the store is damaged, and only static pods start: see holdfast status"
 	}
 	return summarize(r, n.monitor.Current())

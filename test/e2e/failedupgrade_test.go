@@ -126,7 +126,7 @@ func TestFailedUpgrade(t *testing.T) {
 		"does not run": {script: "kill -ILL $$", cause: "failed their check"},
 		"cannot start": {script: passesCheck + "exit 1", cause: "exit-code"},
 		"cannot open the store": {
-			script: passesCheck + "systemd-notify --ready --status 'the store is damaged'; exec sleep infinity",
+			script: passesCheck + "systemd-notify --ready ERRNO=117; exec sleep infinity",
 			cause:  "cannot open the store",
 		},
 		"is never ready": {script: passesCheck + "exec sleep infinity", startTimeout: "45s", cause: "timeout"},

@@ -32,7 +32,7 @@ func TestDamagedStoreUnderTheUnit(t *testing.T) {
 	h.must("systemctl start holdfast; holdfast down; echo garbage >/var/lib/holdfast/etcd/member/snap/db")
 	h.must("systemctl start holdfast")
 	h.container()
-	if err := containsAll(h.must("systemctl show -p StatusText holdfast"), "the store is damaged"); err != nil {
+	if err := containsAll(h.must("systemctl show -p StatusText -p StatusErrno holdfast"), "the store is damaged", "StatusErrno=117"); err != nil {
 		t.Error(err)
 	}
 	if _, err := h.sh("holdfast restart"); err == nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -28,7 +29,7 @@ type Config struct {
 	// Ready is closed when the node is ready. Required.
 	Ready <-chan struct{}
 	// Degraded is closed if the node runs but will never be ready without an operator. The service
-	// manager then stops waiting too, and shows Status. Optional.
+	// manager then stops waiting too, and shows Status and the error number EUCLEAN. Optional.
 	Degraded <-chan struct{}
 	// Healthy is called before each ping, with a timeout of half of Watchdog. An error withholds
 	// the ping until a later call succeeds. Required.
@@ -75,7 +76,13 @@ func (n *Notifier) Run(ctx context.Context) error {
 	reportStarted := func() {
 		ready = nil
 		degraded = nil
-		n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
+		assignments := []string{daemon.SdNotifyReady, "STATUS=" + n.cfg.Status(ctx)}
+		select {
+		case <-n.cfg.Degraded:
+			assignments = append(assignments, "ERRNO="+strconv.Itoa(int(syscall.EUCLEAN)))
+		default:
+		}
+		n.notify(assignments...)
 	}
 	for {
 		select {

@@ -218,3 +218,22 @@ func TestFromEnvironment(t *testing.T) {
 		})
 	}
 }
+
+// holdfast-guard compares the error number with 117.
+func TestDegraded(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "notify")
+	m := listen(t, socket)
+	degraded := make(chan struct{})
+	close(degraded)
+	n := New(Config{Socket: socket, Degraded: degraded, Status: func(context.Context) string { return "no store" }})
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- n.Run(ctx) }()
+	if got, want := m.receive(t), "READY=1\nSTATUS=no store\nERRNO=117"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	cancel()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -25,7 +26,7 @@ install() { guard retain; put "$top/usr/bin/holdfast" "$1"; put "$top/usr/libexe
 ready() { guard starting; guard ready; }
 fail() { for _ in $(seq "$1"); do guard starting; SERVICE_RESULT=${2:-exit-code} guard stopped; done; }
 reboot() { rm -rf "$top/run"; }
-damage_store() { echo 'the store is damaged' >"$top/status"; }
+damage_store() { echo 117 >"$top/status"; }
 `
 
 // A fakeHost is a directory tree with version "old" of the programs, and a node that the unit has run.
@@ -35,7 +36,7 @@ type fakeHost struct {
 	in  *instance.Instance
 }
 
-var notificationURLs = []string{"ntfy://example.com/topic", `generic+https://example.com/?a=1&b="$2"`}
+var notificationURLs = []string{"ntfy://example.com/topic", "ntfy://[2001:db8::1]/a,b", `generic+https://example.com/?a=1&b="$2"`}
 
 func newFakeHost(t *testing.T) fakeHost {
 	t.Helper()
@@ -188,9 +189,21 @@ func TestOldProgramsGetTheirSettings(t *testing.T) {
 	}
 }
 
-// The guard reads the saved settings with sed, so it depends on their layout.
 func TestGuardSendsToEveryURL(t *testing.T) {
-	h := newFakeHost(t)
+	t.Run("as saved", func(t *testing.T) { testGuardSends(t, newFakeHost(t)) })
+	t.Run("on one line", func(t *testing.T) {
+		const settings = "var/lib/holdfast/state/node.json"
+		h := newFakeHost(t)
+		var compact bytes.Buffer
+		if err := json.Compact(&compact, []byte(h.read(settings))); err != nil {
+			t.Fatal(err)
+		}
+		h.write(settings, compact.String())
+		testGuardSends(t, h)
+	})
+}
+
+func testGuardSends(t *testing.T, h fakeHost) {
 	h.sh("install new; fail 4; guard send undone; test ! -e var/lib/holdfast-upgrade/unsent")
 	var got []string
 	for line := range strings.Lines(h.read("requests")) {
