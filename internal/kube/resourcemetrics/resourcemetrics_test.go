@@ -2,6 +2,7 @@ package resourcemetrics
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -14,6 +15,8 @@ import (
 	"github.com/prometheus/common/model"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/benchkit"
 )
 
 var at = metav1.NewTime(time.UnixMilli(1_700_000_000_123))
@@ -258,27 +261,45 @@ func FuzzDecode(f *testing.F) {
 
 func BenchmarkAppend(b *testing.B) {
 	s := node()
-	var buffer []byte
-	b.ReportAllocs()
-	for b.Loop() {
+	buffer := Append(nil, s, false)
+	library := benchkit.Exporter(b, buffer)
+	benchkit.Run(b, "own", func() error {
 		buffer = Append(buffer[:0], s, false)
-	}
-	b.SetBytes(int64(len(buffer)))
+		return nil
+	})
+	benchkit.Run(b, "library", library)
 }
 
 func BenchmarkDecode(b *testing.B) {
 	data := Append(nil, node(), false)
 	var d Decoder
 	var s Sample
-	b.ReportAllocs()
-	b.SetBytes(int64(len(data)))
-	for b.Loop() {
+	benchkit.Run(b, "own", func() error {
 		d.Reset(data)
 		for d.Next(&s) {
 		}
-		if d.Err() != nil {
-			b.Fatal(d.Err())
-		}
+		return d.Err()
+	})
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	benchkit.Run(b, "library", func() error {
+		_, err := parser.TextToMetricFamilies(bytes.NewReader(data))
+		return err
+	})
+}
+
+func BenchmarkNumber(b *testing.B) {
+	texts := [][]byte{[]byte("13638.443124082 1700000000123"), []byte("1.048576e+06 1700000000123")}
+	var s Sample
+	for name, parse := range map[string]func([]byte) bool{
+		"own":     s.fastNumber,
+		"library": func(text []byte) bool { return s.number(text) == "" },
+	} {
+		benchkit.Run(b, name, func() error {
+			if !parse(texts[0]) || !parse(texts[1]) {
+				return errors.New("a number was rejected")
+			}
+			return nil
+		})
 	}
 }
 

@@ -4,7 +4,8 @@
 //
 // Responses are encoded item by item, from immutable snapshots, into a buffer that is sent as it
 // fills, so a list of any size holds locks only briefly. For metrics.k8s.io no API objects are built,
-// and tests compare the bytes with those of apimachinery's serializers.
+// and tests compare the bytes with those of apimachinery's serializers. In BenchmarkEncoding, those
+// take over 25 times the CPU for JSON, and over 10 times for protobuf.
 package api
 
 import (

@@ -34,6 +34,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/test/harness/benchkit"
 )
 
 const (
@@ -498,15 +499,25 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
-func TestTimesAreWrittenAsByPackageTime(t *testing.T) {
-	for d := -time.Second; d < 62*time.Second; d += time.Millisecond / 2 {
-		if got, want := string(appendDuration(nil, d)), `"`+d.String()+`"`; got != want {
-			t.Fatalf("got %s, want %s", got, want)
+// BenchmarkEncoding lists 3,000 pods. The library starts from finished objects, whose construction the copy stands for.
+func BenchmarkEncoding(b *testing.B) {
+	scheme := runtime.NewScheme()
+	install.Install(scheme)
+	codecs := serializer.NewCodecFactory(scheme)
+	r := newRig(false)
+	r.fill(100)
+	for name, accept := range map[string]string{"json": respond.JSON, "protobuf": respond.Protobuf} {
+		req, w := newRequest(b, http.MethodGet, v1+"/pods", accept), &sink{ResponseWriter: httptest.NewRecorder()}
+		benchkit.Run(b, name+"/own", func() error {
+			r.ServeHTTP(w, req)
+			return nil
+		})
+
+		info, _ := runtime.SerializerInfoForMediaType(codecs.SupportedMediaTypes(), accept)
+		list, _, err := info.Serializer.Decode(r.do(req).Body.Bytes(), nil, nil)
+		if err != nil {
+			b.Fatal(err)
 		}
-	}
-	for at := time.Unix(0, 0).In(time.FixedZone("", 3600)); at.Year() < 9999; at = at.Add(9_999_991 * time.Second) {
-		if got, want := string(appendTime(nil, at)), `"`+at.UTC().Format(time.RFC3339)+`"`; got != want {
-			t.Fatalf("got %s, want %s", got, want)
-		}
+		benchkit.Run(b, name+"/library", func() error { return info.Serializer.Encode(list.DeepCopyObject(), io.Discard) })
 	}
 }

@@ -58,42 +58,18 @@ func appendTypeMeta(b []byte, kind schema.GroupVersionKind) []byte {
 	return b
 }
 
-// appendTime appends RFC 3339 in UTC, for the years 0 to 9999. AppendFormat and
-// Duration.String would be a seventh of the cost of encoding a list.
+// appendTime appends a time as a JSON string, in UTC.
 func appendTime(b []byte, t time.Time) []byte {
-	t = t.UTC()
-	year, month, day := t.Date()
-	hour, minute, second := t.Clock()
-	pair := func(b []byte, before byte, n int) []byte { return append(b, before, '0'+byte(n)/10, '0'+byte(n)%10) }
-	b = pair(b, '"', year/100)
-	b = append(b, '0'+byte(year%100)/10, '0'+byte(year%100)%10)
-	b = pair(b, '-', int(month))
-	b = pair(b, '-', day)
-	b = pair(b, 'T', hour)
-	b = pair(b, ':', minute)
-	b = pair(b, ':', second)
-	return append(b, 'Z', '"')
+	b = append(b, '"')
+	b = t.UTC().AppendFormat(b, time.RFC3339)
+	return append(b, '"')
 }
 
-// appendDuration appends d.String() in quotes. It has a fast path for the usual window of a rate: whole
-// milliseconds, from a second to under a minute.
+// appendDuration appends a duration as a JSON string.
 func appendDuration(b []byte, d time.Duration) []byte {
 	b = append(b, '"')
-	if d < time.Second || d >= time.Minute || d%time.Millisecond != 0 {
-		return append(append(b, d.String()...), '"')
-	}
-	millis := uint(d.Milliseconds())
-	if millis >= 10_000 {
-		b = append(b, '0'+byte(millis/10_000))
-	}
-	b = append(b, '0'+byte(millis/1000%10))
-	if millis%1000 != 0 {
-		b = append(b, '.')
-	}
-	for rest := millis % 1000; rest != 0; rest = rest % 100 * 10 {
-		b = append(b, '0'+byte(rest/100))
-	}
-	return append(b, 's', '"')
+	b = append(b, d.String()...)
+	return append(b, '"')
 }
 
 // The quantity suffixes within the range of an int64.

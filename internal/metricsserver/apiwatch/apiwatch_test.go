@@ -23,6 +23,7 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/test/harness/benchkit"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -209,4 +210,28 @@ func TestCompressedStream(t *testing.T) {
 			}
 		})
 	}
+}
+
+// BenchmarkList decodes 1,000 nodes. All that the library allocates is in use at the same time.
+func BenchmarkList(b *testing.B) {
+	all := wires()
+	w := all[slices.IndexFunc(all, func(w wire) bool { return w.MediaType == runtime.ContentTypeProtobuf })]
+	n := node("edge-1", "1")
+	for range 50 {
+		n.Status.Images = append(n.Status.Images, corev1.ContainerImage{Names: []string{"registry.example/app@sha256:" + strings.Repeat("0", 64)}})
+	}
+	data := w.object(&corev1.NodeList{Items: slices.Repeat([]corev1.Node{*n}, 1000)})
+
+	benchkit.Run(b, "own", func() error {
+		d := newDecoder(w.MediaType, bytes.NewReader(data))
+		return d.list(new(metav1.ListMeta), func(item []byte) error { return d.object(item, new(corev1.Node)) })
+	})
+	benchkit.Run(b, "library", func() error {
+		body, err := io.ReadAll(bytes.NewReader(data))
+		if err != nil {
+			return err
+		}
+		_, _, err = w.Serializer.Decode(body, nil, new(corev1.NodeList))
+		return err
+	})
 }

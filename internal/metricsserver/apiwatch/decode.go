@@ -79,16 +79,15 @@ func responseError(resp *http.Response) error {
 type protoDecoder struct {
 	r   *bufio.Reader
 	buf bytes.Buffer
+	// The generated code copies an object into these buffers, which are reused.
+	eventBuf, objectBuf []byte
 }
 
-// Field numbers, of runtime.Unknown, every list, WatchEvent and RawExtension.
+// Field numbers, of runtime.Unknown and every list.
 const (
-	envelopeRaw  = 2
-	listMeta     = 1
-	listItems    = 2
-	eventType    = 1
-	eventObject  = 2
-	extensionRaw = 1
+	envelopeRaw = 2
+	listMeta    = 1
+	listItems   = 2
 )
 
 func (d *protoDecoder) list(meta *metav1.ListMeta, item func([]byte) error) error {
@@ -176,47 +175,20 @@ func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
 		return event, err
 	}
 
-	kind, err := bytesField(data, eventType)
-	if err != nil {
-		return event, err
-	}
-	extension, err := bytesField(data, eventObject)
-	if err != nil {
-		return event, err
-	}
-
-	object, err := bytesField(extension, extensionRaw)
-	if err != nil {
-		return event, err
-	}
-	return metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: object}}, nil
+	event.Object.Raw = d.eventBuf[:0]
+	err = event.Unmarshal(data)
+	d.eventBuf = event.Object.Raw
+	return event, malformed(err)
 }
 
-// bytesField returns a length-delimited field of a message, or nil, without copying it. The generated code
-// would copy the whole object of an event twice.
-func bytesField(data []byte, want protowire.Number) ([]byte, error) {
-	for len(data) > 0 {
-		number, kind, size := protowire.ConsumeField(data)
-		if size < 0 {
-			return nil, malformed(protowire.ParseError(size))
-		}
-		if number == want && kind == protowire.BytesType {
-			_, _, tagSize := protowire.ConsumeTag(data)
-			value, _ := protowire.ConsumeBytes(data[tagSize:])
-			return value, nil
-		}
-		data = data[size:]
-	}
-	return nil, nil
-}
-
-func (*protoDecoder) object(data []byte, into message) error {
+func (d *protoDecoder) object(data []byte, into message) error {
 	if wrapped, ok := bytes.CutPrefix(data, []byte(magic)); ok { // list items have no envelope
-		var err error
-		data, err = bytesField(wrapped, envelopeRaw)
-		if err != nil {
-			return err
+		envelope := runtime.Unknown{Raw: d.objectBuf[:0]}
+		if err := envelope.Unmarshal(wrapped); err != nil {
+			return malformed(err)
 		}
+		d.objectBuf = envelope.Raw
+		data = envelope.Raw
 	}
 	return malformed(into.Unmarshal(data))
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/holdfast-dev/holdfast/test/harness/benchkit"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -215,4 +216,27 @@ func TestRuns(t *testing.T) {
 			t.Errorf("%q: got %t", args, got)
 		}
 	}
+}
+
+// BenchmarkPartialPod decodes a pod with one container, its environment and status, and managed fields.
+func BenchmarkPartialPod(b *testing.B) {
+	pod := wholePod()
+	resources := corev1.ResourceRequirements{Requests: quantities("250m", "64Mi"), Limits: quantities("1", "128Mi")}
+	container := corev1.Container{Name: "app", Image: "registry.example/shop/app:1.2.3", Resources: resources}
+	for i := range 10 {
+		container.Env = append(container.Env, corev1.EnvVar{Name: fmt.Sprint("SETTING_", i), Value: "a value"})
+	}
+	pod.Spec.Containers = []corev1.Container{container}
+	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "app", Image: container.Image, Resources: &resources}}
+	for range 5 {
+		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()})
+	}
+	for _, manager := range []string{"kube-controller-manager", "kubelet"} {
+		pod.ManagedFields = append(pod.ManagedFields, metav1.ManagedFieldsEntry{Manager: manager, FieldsV1: &metav1.FieldsV1{Raw: make([]byte, 1000)}})
+	}
+	data, err := pod.Marshal()
+	testkit.Must(b, err)
+
+	benchkit.Run(b, "own", func() error { return new(PartialPod).Unmarshal(data) })
+	benchkit.Run(b, "library", func() error { return new(corev1.Pod).Unmarshal(data) })
 }

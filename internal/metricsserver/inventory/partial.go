@@ -9,7 +9,8 @@ import (
 )
 
 // A PartialPod decodes the fields of a Pod that the inventory needs, and skips the rest. Managed
-// fields, environments and statuses are most of a pod's size.
+// fields, environments and statuses are most of a pod's size. In BenchmarkPartialPod, the generated
+// decoder takes about 7 times the CPU and 20 times the memory.
 type PartialPod struct {
 	Metadata struct {
 		Namespace       string            `json:"namespace"`

@@ -8,7 +8,6 @@ import (
 	"os"
 	"sync"
 	"syscall"
-	"unsafe"
 )
 
 // A socketBuffer fits the response of a node with about fifty pods.
@@ -49,36 +48,6 @@ func (s *socket) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Write writes what fits in the socket's buffer, which is nearly always all of p, with transfer. It leaves
-// waiting and errors to Conn.
-func (s *socket) Write(p []byte) (int, error) {
-	var sent int
-	if s.raw != nil {
-		_ = s.raw.Write(func(fd uintptr) (done bool) {
-			sent, _ = transfer(syscall.SYS_WRITE, fd, p)
-			return true
-		})
-	}
-	if sent == len(p) {
-		return sent, nil
-	}
-	n, err := s.Conn.Write(p[sent:])
-	return sent + n, err
-}
-
-// transfer calls read(2) or write(2) on a nonblocking socket, without notifying Go's scheduler. In an idle
-// process that notification wakes the runtime's monitor thread, which then polls every 20 µs. With 1,000 nodes at
-// 15 s, that thread takes 7 % of the server's CPU with syscall.Read and syscall.Write, and 3 % with transfer.
-//
-// The race detector does not treat these calls as synchronization.
-func transfer(call, fd uintptr, p []byte) (int, error) {
-	n, _, errno := syscall.RawSyscall(call, fd, uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)))
-	if errno != 0 {
-		return 0, errno
-	}
-	return int(n), nil
-}
-
 // fill waits until there is something to read.
 func (s *socket) fill() error {
 	var readErr error
@@ -86,9 +55,9 @@ func (s *socket) fill() error {
 		s.buffer = borrow[socketBuffer](s.buffers)
 		var n int
 		for readErr = syscall.EINTR; errors.Is(readErr, syscall.EINTR); {
-			n, readErr = transfer(syscall.SYS_READ, fd, s.buffer[:])
+			n, readErr = syscall.Read(int(fd), s.buffer[:])
 		}
-		s.setUnread(s.buffer[:n])
+		s.setUnread(s.buffer[:max(n, 0)])
 		return !errors.Is(readErr, syscall.EAGAIN)
 	})
 	switch {

@@ -41,31 +41,6 @@ func TestSocketIsAReader(t *testing.T) {
 	check(t, iotest.TestReader(s, sent))
 }
 
-func TestSocketWritesMoreThanFits(t *testing.T) {
-	s, peer := socketPair(t)
-	check(t, s.Conn.(*net.TCPConn).SetWriteBuffer(32<<10))
-	sent := bytes.Repeat([]byte("0123456"), 1<<18)
-	var writer sync.WaitGroup
-	defer writer.Wait()
-	writer.Go(func() {
-		defer s.Close()
-		if n, err := s.Write(sent); n != len(sent) || err != nil {
-			t.Errorf("wrote %d of %d bytes: %v", n, len(sent), err)
-		}
-	})
-	if got, err := io.ReadAll(peer); err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("got %d bytes that differ from the %d sent: %v", len(got), len(sent), err)
-	}
-}
-
-func TestSocketWriteAfterClose(t *testing.T) {
-	s, _ := socketPair(t)
-	check(t, s.Close())
-	if _, err := s.Write([]byte("a request")); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("got %v, want %v", err, net.ErrClosed)
-	}
-}
-
 func TestSocketWaitsWithoutABuffer(t *testing.T) {
 	s, peer := socketPair(t)
 	_, err := peer.Write([]byte("a trickle"))

@@ -200,7 +200,7 @@ func (s *Server) Run(ctx context.Context) error {
 	servers, ctx := errgroup.WithContext(ctx)
 	if s.listener != nil {
 		s.cfg.Log.Info("serving", "address", s.listener.Addr().String())
-		servers.Go(func() error { return s.https.ServeTLS(batchListener{s.listener}, "", "") })
+		servers.Go(func() error { return s.https.ServeTLS(s.listener, "", "") })
 	}
 	debug := &http.Server{Handler: profiles(), ReadHeaderTimeout: readHeaderTimeout}
 	if s.debug != nil {

@@ -3,6 +3,8 @@
 //
 // Append is a pure function. Unknown values produce no series. Like the upstream kubelet, the
 // package omits the hugetlb, perf event, load average and socket state metrics.
+//
+// The text is written by hand, because client_golang takes over 40 times the CPU in BenchmarkAppend.
 package cadvisormetrics
 
 import (

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
+	"github.com/holdfast-dev/holdfast/test/harness/benchkit"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden file")
@@ -135,10 +136,11 @@ func BenchmarkAppend(b *testing.B) {
 			all = append(all, g)
 		}
 	}
-	var dst []byte
-	b.ReportAllocs()
-	for b.Loop() {
+	dst := Append(nil, machine, all)
+	library := benchkit.Exporter(b, dst)
+	benchkit.Run(b, "own", func() error {
 		dst = Append(dst[:0], machine, all)
-	}
-	b.SetBytes(int64(len(dst)))
+		return nil
+	})
+	benchkit.Run(b, "library", library)
 }
