@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -50,6 +52,37 @@ func TestMistypedMountPath(t *testing.T) {
 
 	write("/data/tables")
 	n.awaitEnd(health.DataLeftBehind, "web")
+}
+
+// TestHiddenDataHoldsChanges starts a container while the runtime does not report its image's VOLUME, which therefore
+// hides a part of the claim. The agent then starts with an edit pending.
+func TestHiddenDataHoldsChanges(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root")
+	hostDir := t.TempDir() // removed only after the node, which would create it again
+	n := startNode(t).behindProxy()
+	n.holdfast("image", "load", databaseImage(t))
+	n.proxy.Set(func(c faultpoint.Call) faultpoint.Fault {
+		const verbose = "\x10\x01" // the last field of an ImageStatusRequest
+		return faultpoint.Fault{Empty: c.Verb == "ImageStatus" && strings.HasSuffix(c.Request, verbose)}
+	})
+	app := strings.Replace(fmt.Sprintf(vault, "edit: first", hostDir), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
+	n.write("vault.yaml", app)
+	n.waitForApp("vault")
+	n.kubectl("exec", "deployment/vault", "--", "/demo", "write", "/data/tables/note", "precious")
+
+	n.stopAgent()
+	n.proxy.Set(func(faultpoint.Call) faultpoint.Fault { return faultpoint.Fault{} })
+	n.write("vault.yaml", strings.Replace(app, "edit: first", "edit: second", 1))
+	n.up()
+
+	n.awaitState("vault", "Held", "would erase /data/tables")
+	n.fails("holdfast stop vault", "would erase /data/tables")
+	n.followRemedy(health.VolumeHidden, "")
+	n.holdfast("restart", "vault")
+	n.eventually("the edit is applied", func() error { return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "edit: second") })
+	n.mustShell("grep precious " + n.disk("default/vault", lifecycle.StateBound).Path + "/tables/note")
+	n.awaitEnd(health.VolumeHidden, "")
 }
 
 // databaseImage returns the archive of an image that declares the VOLUME /data/tables.

@@ -53,6 +53,8 @@ type Fault struct {
 	Hang bool
 	// Lose replaces the runtime's response with Unavailable. On a stream, it drops the message.
 	Lose bool
+	// Empty replaces the runtime's response to a unary call with a message that has no fields.
+	Empty bool
 	// Twice repeats the request after the response; the caller gets the first response. On a
 	// stream, it duplicates the message.
 	Twice bool
@@ -160,6 +162,9 @@ func (p *Proxy) call(from grpc.ServerStream, conn *grpc.ClientConn, method, verb
 	}
 	if err != nil {
 		return err
+	}
+	if f.Empty {
+		response = nil
 	}
 	return from.SendMsg(&response)
 }
