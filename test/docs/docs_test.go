@@ -316,7 +316,7 @@ func TestConfigurationIsComplete(t *testing.T) {
 			t.Fatalf("docs/reference/cli.md has no section %q", title)
 		}
 		section, _, _ = strings.Cut(section, "\n## ")
-		for _, match := range regexp.MustCompile("(?m)^\\| `[^`]*(--[a-z-]+)").FindAllStringSubmatch(section, -1) {
+		for _, match := range regexp.MustCompile("`(?:-[a-z], )?(--[a-z-]+)").FindAllStringSubmatch(section, -1) {
 			if !strings.Contains(page, "`"+match[1]+"`") {
 				t.Errorf("docs/reference/configuration.md does not name the flag %s", match[1])
 			}

@@ -57,29 +57,27 @@ func newBackup(g *global) *cobra.Command {
 		Use:   "backup [FILE | - | --now]",
 		Short: "Back the node up to its repository now, or to a file",
 		Long: `--now runs the scheduled backup to the node's repository, which the section
-"backups" of its configuration names. The exit code is 1 if the backup omits data
-that you have not excluded, or if the check of the repository fails. --repair
-reads the whole repository, drops its damaged data, and uploads again what the
-node still has.
+"backups" of its configuration names. --repair reads the whole repository, drops
+its damaged data, and uploads again what the node still has.
 
 Otherwise it writes the node's non-reproducible state to one archive: API
 objects, keys and certificates, manifests, settings and the node's identity. The
 node may be running or stopped. Images, containers and logs are not included.
-Whatever else is omitted is named, in the output and in the backup.
 
 --volumes adds the claims and host directories that a scheduled backup would
-have, each as of one instant. A btrfs subvolume is read from a snapshot. For any
-other volume, its pods are frozen: briefly if the filesystem can make a reflink
-copy, and otherwise until the whole volume has been read. They are thawed even if
-the command is killed. If the backup omits data that you have not excluded, it is
-still written, and the exit code is 1.
+have. Their pods may be frozen meanwhile, and are thawed even if the command is
+killed.
 
 If FILE contains data that is missing from the new backup, both backups are kept.
 The command adds the time to the name of one of them, and says which.
 
 The file has mode 0600: anyone who can read it has full access to the node. FILE
 may be a directory, by default the current one; the file is then named after the
-node's ID and the time. With "-", the backup is written to standard output.`,
+node's ID and the time. With "-", the backup is written to standard output.
+
+If a backup omits data that you have not excluded, the command saves the rest,
+names that data, and exits with 1. It also exits with 1 if the check of the
+repository fails.`,
 		Example: `  holdfast backup --now
   holdfast backup --volumes /mnt/usb/node.tar.zst
   holdfast backup --exclude-claim media/films /mnt/usb

@@ -34,11 +34,8 @@ It also lists the applications that the files form; -o wide adds their objects.
 
 ` + directoryHelp + `
 
-A directory is read like a manifest directory: recursively, and skipping files
-that are not manifests, which are listed. Two documents for the same object are a
-problem wherever they are in the input. A file given by name must be one that a
-manifest directory would read. "-" is standard input. A directory with a
-kustomization.yaml is built first. A custom resource is validated against its
+Files are read as in a manifest directory, and those that are skipped are listed.
+"-" is standard input. A custom resource is validated against its
 CustomResourceDefinition, which must be in the input. If a chart or kubectl
 installs it, use --crds-from-node or --skip-unknown-kinds. A HelmChart is checked
 without downloading or rendering its chart.

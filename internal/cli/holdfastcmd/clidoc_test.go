@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -109,8 +110,8 @@ func commandReference(root *cobra.Command) string {
 	for _, t := range topics() {
 		fmt.Fprintf(r, "\n## %s\n\n%s\n", t.title, escape(t.text))
 	}
-	r.WriteString("\n## Node flags\n")
-	writeTable(r, r.nodeFlags)
+	slices.SortFunc(r.nodeFlags, func(a, b flagRow) int { return cmp.Compare(a.name, b.name) })
+	fmt.Fprintf(r, "\n## Node flags\n\n[Node configuration](configuration.md#settings) explains these flags: %s\n", flagNames(r.nodeFlags))
 	r.WriteString("\n## Shared flags\n")
 	_, others := splitRows(r.shared, r.nodeFlags)
 	writeTable(r, others)
@@ -232,12 +233,23 @@ func flagRows(cmd *cobra.Command) []flagRow {
 	return rows
 }
 
+// apiServerFlag matches the names of the flags that the metrics server has in common with kube-apiserver,
+// except those that an installation usually sets.
+var apiServerFlag = regexp.MustCompile(`--(authentication-|authorization-|requestheader-|client-ca-|tls-|permit-|shutdown-|` +
+	`disable-http2-|http2-|max-requests-|request-timeout|profiling|contention-|debug-socket-)`)
+
 // writeFlags describes the flags that no other table has, and says where the others are.
 func (r *reference) writeFlags(cmd *cobra.Command) {
 	all := flagRows(cmd)
 	rows := slices.DeleteFunc(slices.Clone(all), func(row flagRow) bool {
 		return cmd.Name() == "kubelet" && strings.Contains(row.text, "(overrides ")
 	})
+	hasOverrides := len(rows) < len(all)
+	var generic []flagRow
+	if cmd.Name() == "metrics-server" {
+		generic = slices.DeleteFunc(slices.Clone(rows), func(row flagRow) bool { return !apiServerFlag.MatchString(row.name) })
+		_, rows = splitRows(rows, generic)
+	}
 	shared, own := splitRows(rows, r.shared)
 	origin := r.originOf(own)
 	var repeated []flagRow
@@ -256,7 +268,10 @@ func (r *reference) writeFlags(cmd *cobra.Command) {
 	if len(shared) > 0 {
 		fmt.Fprintf(r, "\n%s: %s\n", sectionLink("Shared flags"), flagNames(shared))
 	}
-	if len(rows) < len(all) {
+	if len(generic) > 0 {
+		fmt.Fprintf(r, "\nThese flags are those of any Kubernetes API server, and `--help` explains them: %s\n", flagNames(generic))
+	}
+	if hasOverrides {
 		r.WriteString("\n[Kubelet configuration](kubelet-configuration.md) lists the flags that override a field, and `--help` explains them.\n")
 	}
 }

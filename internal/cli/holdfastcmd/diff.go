@@ -26,25 +26,21 @@ func newDiff(g *global) *cobra.Command {
 		Short: "Show what manifests would change on the node",
 		Long: `Compares manifests with the node's applied state, and changes nothing. It shows
 each object that would be added, updated or removed, with the changed fields and
-the effect on its pod. A static pod whose content changes is a new pod unless
-the manifest sets its UID, so the old pod terminates before the new one starts.
-A change that erases data says so. Values of Secrets are masked.
+the effect on its pod. A change that erases data says so. Values of Secrets are
+masked.
 
 If you name a directory, diff shows the objects that are missing from it as
 removed: those of its application, or all if it stands for the whole manifest
 directory. If you name files, diff compares only the objects in those files.
 Without arguments, diff compares the node's own manifest directory, which shows
-the edits that are not applied. The applied objects of an invalid file are kept.
+the edits that are not applied.
 
 ` + directoryHelp + `
 
 The applied state is read from the root directory, so the node need not be
 running. On a running node, diff also reports the edits that the node would
-hold: for an immutable field, a missing Secret, key or claim, a new pod that
-would not fit or start, a port in use, or a program without its data. Static
-pods get none of these checks. diff pulls no image, renders no chart, and names
-what it has not checked. It also reports new pods whose name conflicts with a
-pod from another source.
+hold, and new pods whose name conflicts with a pod from another source. diff
+pulls no image, renders no chart, and names what it has not checked.
 
 The exit code is 0 if there is no difference, 1 if there is one or a document
 would be rejected, and 2 if the comparison failed.`,

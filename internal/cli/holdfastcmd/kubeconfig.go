@@ -65,13 +65,8 @@ expires after --expires; --revoke invalidates all tokens of an account.
 With --service-account it contains a token of an existing service account. With
 neither flag it contains the administrator's credentials.
 
-If those have leaked, --replace-admin issues new ones and revokes all earlier
-ones. No container restarts, but open connections to the API are closed.
-
-The roles view, edit, admin and cluster-admin are the Kubernetes defaults. A role
-that writes is granted only in a namespace that enforces the Pod Security level
-baseline or more. The command labels the namespace if its workloads comply.
-There, the account may publish only the ports of the host that --ports lists.
+A role that writes is granted only in a namespace that enforces the Pod Security
+level baseline or more. The command labels the namespace if its workloads comply.
 
 An account that writes anywhere else can become root on this host. It needs
 --allow-root, or the role cluster-admin in all namespaces.`,

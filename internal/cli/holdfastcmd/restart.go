@@ -30,9 +30,8 @@ the old one, and reads the configuration file again. Flags that configure the
 node replace all earlier ones. An agent that systemd runs is restarted through
 its unit instead, with the unit's flags.
 
-If the settings are invalid, or conflict with the host or the running pods, the
-old agent keeps running. If the new agent fails nevertheless, one with the
-previous settings is started, and the exit code is 1.
+If the new settings are invalid or fail to start, the node keeps running with the
+previous settings, and the exit code is 1.
 
 With an application's name, it begins to replace the application's pods. The new
 pods have the same images. The restart is checked and watched like an edit.

@@ -58,13 +58,11 @@ func newRestore(g *global) *cobra.Command {
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
 of a stopped node. With "-", it is read from standard input. Nothing is changed
 until the archive is verified and every claim is checked; --dry-run stops there.
-The state is replaced atomically, and the replaced files are moved to
-replaced-TIME in the root directory.
+The replaced files are moved to replaced-TIME in the root directory.
 
 --repository and --password-file restore a scheduled backup on any host: the
 latest, or with --at an earlier one. On a node that has the repository in its
-configuration, --latest or --at is enough. If the repository has several nodes,
-the command lists them, and --node chooses one.
+configuration, --latest or --at is enough.
 
 An existing node keeps its ID and subnet. A new node takes them from the backup.
 To run a test copy on the same host as the original, add --new-identity. The last
@@ -72,35 +70,25 @@ line of the output is the command that starts the node with its configuration.
 
 A backup with volumes restores the data of its claims too. If one of them has
 data on this host, nothing is restored without --keep-volumes or --overwrite.
-Paths that the backup has excluded are left unchanged. A host directory that
-contains files is replaced only with --overwrite.
 
 --application restores the data of one application, and --claim that of single
 claims or host directories. The node stops the applications that use the data,
 swaps it, and starts them again, while all others serve. A claim that is missing
-is created. --application leaves a host directory that another application
-writes unchanged, unless this application has annotated it for backup. If the
-backup has only some of an application's volumes, the command names them first.
-If a volume has moved since, it also asks on a terminal.
+is created. If the backup has only some of an application's volumes, the command
+names them first. If a volume has moved since, it also asks on a terminal.
 
 Data that is replaced goes to the trash, and --undo brings it back. If there is
 no space to keep it, the command asks on a terminal, and otherwise needs --yes.
 
---partial restores what is readable of a damaged repository, names the rest, and
-exits with 1. It replaces only data that can stay in the trash. With --undo, it
-brings back data even if that has been changed in the trash.
-
---empty needs no backup: it moves a damaged store aside. The next start creates
-an empty store and applies the manifest directory to it.`,
+--partial exits with 1 if a file is damaged, and replaces only data that can stay
+in the trash.`,
 		Example: `  holdfast restore --repository s3:https://s3.example.com/edge-1 --password-file pw --environment-file s3.env
   holdfast restore --list
   holdfast restore --latest --application shop --overwrite
   holdfast restore --undo --application shop
-  holdfast restore --latest --claim /srv/shop/config --overwrite
   holdfast restore --at "2027-01-05 14:00" --claim shop/db --overwrite
   holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz
   holdfast restore --dry-run --overwrite node.tar.zst
-  holdfast restore --claim shop/db --overwrite node.tar.zst
   ssh far cat node.tar.zst | holdfast restore -
   holdfast restore --root-dir /srv/trial --new-identity node.tar.zst
   holdfast restore --empty`,

@@ -29,8 +29,7 @@ func newSnapshots(g *global) *cobra.Command {
 		Use:   "snapshots",
 		Short: "List and verify the backups that the node wrote automatically",
 		Long: `Lists the node's snapshots, newest first, and verifies their checksums. A snapshot
-is a backup without the data of claims. By default the node writes one twice a
-day if something has changed, and keeps five. The node may be stopped.
+is a backup without the data of claims. The node may be stopped.
 
 OBJECTS counts workloads, Services, ConfigMaps, Secrets, claims and custom
 resources outside kube-system. A sudden drop shows where they were lost.`,

@@ -131,8 +131,8 @@ READ/S and WRITTEN/S are disk I/O, and with --window READ and WRITTEN are its
 totals. THROTTLED is the share of CPU periods in which the limit was used up.
 
 With --by it shows totals from the metrics server instead, which the role "view"
-allows. MEASURED is how many of the pods a total covers. A standalone node keeps
-a week of history by workload, so a --window of over an hour shows workloads.
+allows. MEASURED is how many of the pods a total covers. A --window of over an
+hour shows workloads.
 
 Exit code 1 means that a node did not respond; the other nodes' pods are shown.`,
 		Example: `  holdfast top pods

@@ -48,8 +48,8 @@ Without any flag that configures the node, the flags of its last start apply;
 --config "" selects the defaults. The node's name is fixed at its first start.
 
 If an enabled systemd unit runs the node, --detach without other flags starts
-that unit. If the settings are invalid or fail to start, the unit runs the node
-with its last good settings; this command exits with 1.`,
+that unit. If the unit has to use its last good settings, this command exits
+with 1.`,
 		Example: `  holdfast up --detach
   holdfast up --root-dir /srv/node --manifest-dir /srv/pods
   holdfast up --manifest-url https://config.example.com/edge-1.yaml
