@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"maps"
@@ -22,8 +23,8 @@ const (
 	maxLinks = 40
 )
 
-// A selection is the part of a commit that a node reads: its paths, the targets of their symlinks, and the
-// bases of their kustomizations. Only that part counts towards the limits.
+// A selection is the part of a commit that a node reads: its paths, the targets of their symlinks, the bases
+// of their kustomizations, and the files of their HelmCharts. Only that part counts towards the limits.
 type selection struct {
 	objects  storer.EncodedObjectStorer
 	maxBytes int64
@@ -123,6 +124,8 @@ func (s *selection) expand(name string) error {
 		return s.follow(path.Dir(name), entry.Name, 0)
 	case slices.Contains([]string{"kustomization.yaml", "kustomization.yml", "Kustomization"}, entry.Name):
 		return s.expandKustomization(name)
+	case slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(path.Ext(name))):
+		return s.expandManifest(name)
 	default:
 		return nil
 	}
@@ -167,6 +170,45 @@ func (s *selection) expandKustomization(name string) error {
 		}
 	}
 	return s.expand(dir)
+}
+
+// A document has the fields of a HelmChart, or of a list, that lead to other files.
+type document struct {
+	Items []document
+	Spec  struct {
+		Chart       string
+		ValuesFiles []string `yaml:"valuesFiles"`
+	}
+}
+
+func (d document) paths() []string {
+	paths := d.Spec.ValuesFiles
+	if strings.HasPrefix(d.Spec.Chart, ".") {
+		paths = append(paths, d.Spec.Chart)
+	}
+	for _, item := range d.Items {
+		paths = append(paths, item.paths()...)
+	}
+	return paths
+}
+
+// expandManifest selects the charts and values files that the HelmCharts in a file name.
+func (s *selection) expandManifest(name string) error {
+	text, err := s.read(s.entries[name])
+	if err != nil || !bytes.Contains(text, []byte("helm.cattle.io")) {
+		return err
+	}
+	// The documents are decoded one by one, because the node applies the valid ones of an invalid file.
+	for part := range bytes.SplitSeq(text, []byte("\n---")) {
+		var d document
+		_ = yaml.Unmarshal(part, &d) // the node reports the error
+		for _, target := range d.paths() {
+			if err := s.follow(path.Dir(name), path.Clean(target), 0); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // add selects an entry. Each path counts, because any number of paths can share one object.

@@ -30,6 +30,7 @@ var limitConstants = map[string]string{
 	"files and directories that the node needs from a commit":    "runtime/git maxEntries",
 	"files and directories that a git server sends for a commit": "runtime/git maxObjects",
 	"size of a chart repository's index":                         "internal/apps/helmchart/chartindex maxIndexBytes",
+	"size of a HelmChart's directory and values files":           "internal/kube/manifest MaxFileSize",
 	"size of an unpacked chart":                                  "internal/apps/helmchart maxUnpacked",
 	"size of an unpacked Helm revision":                          "internal/kube/helmrecord maxSize",
 	"name of a HelmChart":                                        "internal/apps/helmchart maxReleaseName",

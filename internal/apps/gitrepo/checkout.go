@@ -80,10 +80,10 @@ func (c Checkout) complete(cfg manifestdir.ReadConfig) manifestdir.ReadConfig {
 	cfg.Recursive = true
 	cfg.Kustomize = c.confine(cfg.Kustomize)
 
-	// Unlike a submodule or a symlink, a file in LFS cannot be a directory of manifests.
+	// Unlike a submodule or a symlink, a file in LFS cannot be a directory of manifests. A chart may need any file.
 	cfg.Omitted = maps.Clone(c.Omitted)
 	for _, name := range c.InLFS {
-		if base := filepath.Base(name); !manifest.IsManifest(base) && !manifestdir.IsKustomization(base) && base != manifestdir.IgnoreFile {
+		if base := filepath.Base(name); !manifest.IsManifest(base) && !manifestdir.IsKustomization(base) && base != manifestdir.IgnoreFile && !c.isInChart(name) {
 			delete(cfg.Omitted, name)
 		}
 	}
@@ -98,6 +98,16 @@ func (c Checkout) complete(cfg manifestdir.ReadConfig) manifestdir.ReadConfig {
 		cfg.Invalid = append(cfg.Invalid, f)
 	}
 	return cfg
+}
+
+// isInChart reports whether a file is in or below the directory of a chart.
+func (c Checkout) isInChart(name string) bool {
+	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(filepath.Join(c.Dir, dir, manifestdir.ChartFile)); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // roots returns the value of [manifestdir.Revision.Roots] for the configured paths.

@@ -37,6 +37,8 @@ import (
 
 type files = map[string]string
 
+const lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"
+
 func configMap(name string) string {
 	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}}\n"
 }
@@ -72,7 +74,7 @@ func (f *follower) restart(settings gitconfig.Settings) {
 	f.stop()
 	testkit.Must(f.t, settings.Validate())
 	binary := filepath.Join(testenv.RuntimeDir(f.t), gitrepo.BinaryName)
-	parser := manifest.New()
+	parser := manifest.New().WithAllKinds([]manifest.Kind{})
 	f.Repository = gitrepo.New(gitrepo.Config{
 		Settings: settings, Node: "edge-1", Parser: parser,
 		FindBinary: func() (string, error) { return binary, nil },
@@ -297,7 +299,6 @@ func TestRejections(t *testing.T) {
 	settings := overHTTPS(s)
 	settings.Paths = []string{"common", "nodes/{node}"}
 	settings.MaxBytes = new(resource.MustParse("1Mi"))
-	const lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"
 	link := func(name, target string) { testkit.Must(t, os.Symlink(target, filepath.Join(s.Work, name))) }
 	outside := t.TempDir()
 	testkit.Must(t, os.WriteFile(filepath.Join(outside, "kustomization.yaml"), []byte("configMapGenerator: [{name: host}]\n"), 0o644))
@@ -362,6 +363,41 @@ func TestRejections(t *testing.T) {
 	f.accepts(s.Push(), "a", "one-b", "c")
 	if left, _ := filepath.Glob(filepath.Join(f.dir, "*")); !cmp.Equal(left, []string{f.stateFile()}) {
 		t.Errorf("got %v, want only the state file", left)
+	}
+}
+
+// TestCharts has a chart and its values outside the node's paths.
+func TestCharts(t *testing.T) {
+	s := gitserver.Start(t)
+	settings := overHTTPS(s)
+	settings.Paths = []string{"node"}
+	chart := func(spec string) string {
+		return configMap("a") + "---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: app}, spec: {" + spec + "}}\n"
+	}
+	good := s.Commit("good", files{
+		"node/app.yaml":         chart("chart: ../charts/app, valuesFiles: [../values/app.yaml]"),
+		"charts/app/Chart.yaml": "name: app\n", "charts/app/templates/a.yaml": "{{ .Values }}\n", "values/app.yaml": "b: c\n",
+	})
+	f := follow(t, settings)
+	f.accepts(good, "a", "app")
+	want := f.published.Load().Documents[1]
+	if got := string(want.Written); !strings.Contains(got, "chartContent") || !strings.Contains(got, "b: c") {
+		t.Errorf("got %s, want the chart and its values", got)
+	}
+
+	for problem, change := range map[string]func() files{
+		"Git LFS":      func() files { return files{"charts/app/charts/db.tgz": lfsPointer} },
+		"it leads out": func() files { return files{"node/app.yaml": chart("chart: ../../app")} },
+		"a symlink that leaves": func() files {
+			testkit.Must(t, os.Symlink(t.TempDir(), filepath.Join(s.Work, "charts/app/files")))
+			return nil
+		},
+	} {
+		f.holds(s.Commit("bad", change()), problem, "a", "app")
+		if !f.published.Load().Documents[1].Equal(want) {
+			t.Errorf("%s: the HelmChart has changed", problem)
+		}
+		s.Git("reset", "--hard", good)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
@@ -49,6 +50,9 @@ func Check(d manifest.Document) []manifest.Problem {
 			c.checkSourceFields(&decoded.Spec)
 			c.checkValuesFields(&decoded.Spec.configSpec)
 			c.checkSetField(decoded.Spec.Set)
+			if slices.ContainsFunc(decoded.Spec.ValuesFiles, path.IsAbs) {
+				c.report("spec.valuesFiles", "it has an absolute path", "write a path that is relative to this file")
+			}
 		}
 	case d.Key.Kind == configKind:
 		var decoded document[configSpec]
@@ -126,8 +130,13 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 		c.url("spec.chart", s.Chart)
 	case s.Repo == "" && strings.HasPrefix(s.Chart, stablePrefix):
 		// The chart is in the default repository.
+	case s.Repo == "" && manifestdir.IsChartPath(s.Chart):
+		if s.Version != "" {
+			c.report("spec.version", "a chart in a directory has only one version", removeField)
+		}
 	case s.Repo == "":
-		c.report("spec.repo", fmt.Sprintf("required, because %q is not a URL", s.Chart), "add the URL of the chart's repository")
+		c.report("spec.repo", fmt.Sprintf("required, because %q is neither a URL nor a relative path", s.Chart),
+			"add the URL of the chart's repository; or, for a directory, begin spec.chart with ./ or ../")
 	case strings.Contains(s.Chart, "/") && !isOCI(s.Repo):
 		c.report("spec.chart", fmt.Sprintf("%q is not the name of a chart", s.Chart), shellword.Remedyf("write %s", path.Base(s.Chart)))
 	}
@@ -148,34 +157,40 @@ func (c *checker) url(field, text string) {
 }
 
 // readChartFile checks that data is a whole archive of a chart, and returns the Chart.yaml of its top directory.
-func readChartFile(data []byte) ([]byte, error) {
+func readChartFile(data []byte) (text []byte, err error) {
+	found := false
+	err = ReadArchive(data, func(name string, content io.Reader) {
+		found = found || path.Base(name) == manifestdir.ChartFile
+		if isTop, _ := path.Match("*/"+manifestdir.ChartFile, name); isTop && text == nil {
+			text, _ = io.ReadAll(content) // ReadArchive returns the error
+		}
+	})
+	if err == nil && !found {
+		return nil, errors.New("the archive has no Chart.yaml")
+	}
+	return text, err
+}
+
+// ReadArchive calls visit for each entry in the archive of a chart.
+func ReadArchive(data []byte, visit func(name string, content io.Reader)) error {
 	unpacked, err := gzip.NewReader(bytes.NewReader(data))
 	if err != nil {
-		return nil, errors.New("not a gzip archive")
+		return errors.New("not a gzip archive")
 	}
 
-	var text []byte
-	found := false
 	limited := &io.LimitedReader{R: unpacked, N: maxUnpacked + 1}
 	files := tar.NewReader(limited)
 	for {
 		header, err := files.Next()
 		switch {
 		case limited.N == 0, err == nil && header.Size > maxUnpacked: // a sparse file is larger than its part of the archive
-			return nil, errTooLarge
-		case errors.Is(err, io.EOF) && found:
-			return text, nil
+			return errTooLarge
 		case errors.Is(err, io.EOF):
-			return nil, errors.New("the archive has no Chart.yaml")
+			return nil
 		case err != nil:
-			return nil, fmt.Errorf("the archive is damaged: %w", err)
+			return fmt.Errorf("the archive is damaged: %w", err)
 		}
-		if path.Base(header.Name) == "Chart.yaml" {
-			found = true
-		}
-		if isTop, _ := path.Match("*/Chart.yaml", header.Name); isTop && text == nil {
-			text, _ = io.ReadAll(files) // Next repeats the error
-		}
+		visit(header.Name, files)
 	}
 }
 

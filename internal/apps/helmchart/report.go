@@ -3,6 +3,7 @@ package helmchart
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -82,6 +83,10 @@ func (r *report) addChart(op *operation, state *releaseState) {
 func problemOf(doc manifest.Document, err error) manifest.Problem {
 	if fieldErr, ok := errors.AsType[*fieldError](err); ok {
 		return doc.Problem(manifest.ReasonHelm, fieldErr.field, fieldErr.message, fieldErr.hint)
+	}
+	if _, missing, ok := strings.Cut(err.Error(), "missing in charts/ directory: "); ok {
+		return doc.Problem(manifest.ReasonHelm, "spec.chart", "the chart's charts/ does not have its dependencies: "+missing,
+			"vendor them: run `holdfast helm dependency update` in the chart's directory, and keep charts/ with the chart")
 	}
 	return doc.Problem(manifest.ReasonHelm, "", err.Error(), retryHint(applier.IsTransient(err.Error())))
 }

@@ -62,6 +62,8 @@ type chartSpec struct {
 	Version      string `json:"version,omitempty"`
 	Repo         string `json:"repo,omitempty"`
 	ChartContent string `json:"chartContent,omitempty"`
+	// ValuesFiles, and a Chart that is a path, are only checked here. Package manifestdir embeds their content.
+	ValuesFiles []string `json:"valuesFiles,omitempty"`
 
 	TargetNamespace string           `json:"targetNamespace,omitempty"`
 	CreateNamespace bool             `json:"createNamespace,omitempty"`

@@ -107,6 +107,26 @@ func TestBuild(t *testing.T) {
 	}
 }
 
+func TestChartPathsBeginAtTheResource(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, files{
+		"prod/" + kustomization:    overlay,
+		"base/" + kustomization:    "resources: [helm/app.yaml]\n",
+		"base/helm/app.yaml":       "{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: app}, spec: {chart: ./app, valuesFiles: [values.yaml]}}\n",
+		"base/helm/values.yaml":    "a: b\n",
+		"base/helm/app/Chart.yaml": "name: app\n",
+	})
+	parser := manifest.New().WithAllKinds([]manifest.Kind{})
+	set, _, err := manifestdir.Read(manifestdir.ReadConfig{Dir: dir, Recursive: true, Parser: parser, Kustomize: Build})
+	testkit.Must(t, err)
+	if len(set.Documents) != 1 || len(set.Ignored) > 0 {
+		t.Fatalf("got %d documents, the problems %v and the ignored files %v", len(set.Documents), set.Problems, set.Ignored)
+	}
+	if got := string(set.Documents[0].Written); !strings.Contains(got, "chartContent") || !strings.Contains(got, "a: b") {
+		t.Errorf("got %s, want the chart and its values", got)
+	}
+}
+
 func TestUnlistedManifestIsReported(t *testing.T) {
 	set := read(t, files{kustomization: listsA, "a.yaml": configMap("a", "1"), "b.yaml": configMap("b", "1")})
 	if want := []string{"b.yaml"}; !slices.Equal(set.Ignored, want) {

@@ -2,11 +2,15 @@ package manifestdiff
 
 import (
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
+	"io"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
 
 // helmEffect describes the change of a HelmChart or HelmChartConfig. One of before and after is
@@ -31,10 +35,26 @@ func helmEffect(action Action, before, after manifest.Document) string {
 	}
 }
 
-// abbreviateChart replaces the archive in a HelmChart by its digest.
+// abbreviateChart replaces the archive in a HelmChart by its digest, or that of a directory by the digest of each file.
 func abbreviateChart(doc map[string]any) {
-	if content, ok := mapping(doc["spec"])["chartContent"].(string); ok {
-		sum := sha256.Sum256([]byte(content))
-		mapping(doc["spec"])["chartContent"] = fmt.Sprintf("(archive %x)", sum[:4])
+	spec := mapping(doc["spec"])
+	content, ok := spec["chartContent"].(string)
+	if !ok {
+		return
+	}
+	spec["chartContent"] = fmt.Sprintf("(archive %.4x)", sha256.Sum256([]byte(content)))
+
+	archive, err := base64.StdEncoding.DecodeString(content)
+	if chart, _ := spec["chart"].(string); err != nil || !manifestdir.IsChartPath(chart) {
+		return
+	}
+	files := map[string]any{}
+	err = helmchart.ReadArchive(archive, func(name string, content io.Reader) {
+		_, name, _ = strings.Cut(name, "/")
+		data, _ := io.ReadAll(content) // ReadArchive returns the error
+		files[name] = fmt.Sprintf("(file %.4x)", sha256.Sum256(data))
+	})
+	if err == nil {
+		spec["chartContent"] = files
 	}
 }

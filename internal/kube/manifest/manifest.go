@@ -342,6 +342,17 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	return doc, nil
 }
 
+// Rewrite returns a document with the content of obj, and the positions of d. It does not validate obj.
+func (p *Parser) Rewrite(d Document, obj runtime.Object) (Document, error) {
+	written, err := json.Marshal(obj)
+	if err != nil {
+		return Document{}, err
+	}
+	restored, err := p.Restore(d.File, d.Line, written)
+	d.Object, d.Written, d.sum = restored.Object, restored.Written, restored.sum
+	return d, err
+}
+
 // IsManifest reports whether a file with this base name is a manifest: `.yaml`,
 // `.yml` or `.json` in any case, excluding hidden files and editor or backup copies
 // (`web.yaml~`, `web.yaml.bak`, `#web.yaml#`, `.web.yaml.swp`).

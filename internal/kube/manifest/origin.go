@@ -134,6 +134,9 @@ func (d Document) origin(path string) health.Position {
 	return d.sources.locate(generated, path)
 }
 
+// FileOf returns the file in which a field is written.
+func (d Document) FileOf(path string) string { return cmp.Or(d.origin(path).File, d.File) }
+
 // IsGenerated reports whether a kustomization itself has set a field, as its generators do, and no manifest has.
 // It reports false for a restored document, whose sources are unknown.
 func (d Document) IsGenerated(path string) bool { return d.traced && d.origin(path).File == "" }

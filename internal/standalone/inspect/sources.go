@@ -45,6 +45,8 @@ func ignoredFiles(names []string) []control.IgnoredFile {
 			files[i].Reason = "subdirectories are not read"
 		case manifestdir.IsKustomization(name):
 			files[i].Reason = "the kustomization above it does not include it: add its directory to the resources there, or to " + manifestdir.IgnoreFile
+		case filepath.Base(name) == manifestdir.ChartFile:
+			files[i].Reason = "its directory is a chart: to install it, name it in a HelmChart outside that directory"
 		case manifest.IsManifest(filepath.Base(name)):
 			files[i].Reason = "it lacks apiVersion and kind, or the kustomization beside or above it does not list it"
 		}

@@ -38,7 +38,7 @@ type scanResult struct {
 	dirs  map[string]fingerprint // scanned directories, with symlinks resolved
 
 	builds map[string]*build // by directory
-	inputs map[string]bool   // the absolute paths of the builds' inputs
+	inputs map[string]bool   // the absolute paths of the builds' inputs, and the names of the HelmCharts' inputs
 }
 
 func newScanResult() scanResult {
@@ -59,6 +59,7 @@ type file struct {
 	generated  bool    // built from a kustomization
 	foreign    bool    // invalid because it is meant for another program
 	outline    Outline // of the invalid documents
+	chartDir   string  // set for a ChartFile, which stands for its whole directory
 
 	// These are set for a kustomization that is not built.
 	includedBy []string // the kustomizations that were built without it

@@ -47,17 +47,24 @@ func (s state) invalidFile(name string) InvalidFile {
 	return InvalidFile{}
 }
 
-// withoutForeign ignores the files that are no manifests. A file with active documents is not among
-// them: it has been overwritten, and remains invalid.
+// providesBelow reports whether an active document is from a directory, which may be "" for none.
+func (s state) providesBelow(dir string) bool {
+	return dir != "" && slices.ContainsFunc(slices.Collect(maps.Values(s.active)), func(e entry) bool { return within(dir, e.document.File) })
+}
+
+// withoutForeign ignores the files that are no manifests, and drops those that a HelmChart uses. A file with
+// active documents is not among them: it has been overwritten, and remains invalid.
 func (r scanResult) withoutForeign(prev state) scanResult {
 	r.files = maps.Clone(r.files)
 	r.ignored = slices.Clone(r.ignored)
 	for name, f := range r.files {
-		if f.foreign && !prev.provides(name) {
+		isValues := r.inputs[name] && len(f.documents) == 0 && !IsKustomization(name)
+		if (f.foreign || isValues) && !prev.provides(name) && !prev.providesBelow(f.chartDir) {
 			delete(r.files, name)
 			r.ignored = append(r.ignored, name)
 		}
 	}
+	r.ignored = slices.DeleteFunc(r.ignored, func(name string) bool { return r.inputs[name] })
 	slices.Sort(r.ignored)
 	return r
 }

@@ -100,8 +100,6 @@ func (w *walk) addBuild(b *build) {
 
 // resolveBuilds adds the files of the builds to the scan, except for bases.
 func (w *walk) resolveBuilds() {
-	w.ignoreUnlisted()
-
 	all := slices.Collect(maps.Values(w.builds))
 	slices.SortFunc(all, func(a, b *build) int { return strings.Compare(a.dir, b.dir) })
 	var bases []string

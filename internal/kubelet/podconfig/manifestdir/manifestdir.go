@@ -84,7 +84,8 @@ type Config struct {
 	// PreferOriginals lets a file such as etcd.yaml replace an active copy such as etcd-old.yaml.
 	PreferOriginals bool
 	// Recursive also reads subdirectories, which upstream ignores. Such a tree may have other content, so
-	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs.
+	// it also enables [IgnoreFile], and ignores the YAML and JSON files of other programs. It embeds the
+	// charts and values files that HelmCharts name.
 	Recursive bool
 	// WaitForGit removes no document while git is changing the work tree.
 	WaitForGit bool

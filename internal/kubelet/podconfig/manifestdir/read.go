@@ -155,13 +155,13 @@ func (c ReadConfig) read(s *scanner) (scanResult, error) {
 			return r, err
 		}
 	}
-	w.resolveBuilds()
-	slices.Sort(r.ignored) // a directory may be listed twice
-	r.ignored = slices.Compact(r.ignored)
 	if c.Stdin != nil {
 		parsed := s.parser.Parse("-", c.Stdin)
 		r.files["-"] = s.checked(parsed, c.Stdin)
 	}
+	w.finish()
+	slices.Sort(r.ignored) // a directory may be listed twice
+	r.ignored = slices.Compact(r.ignored)
 	return r, nil
 }
 

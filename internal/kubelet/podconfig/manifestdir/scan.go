@@ -46,6 +46,8 @@ type scanner struct {
 	// bases holds the roots of the kustomizations that others include. They are saved, so that a base
 	// is not applied by itself while its overlay is broken.
 	bases []string
+
+	embeddings map[manifest.Key]*embedding // the HelmCharts of the last scan that have paths
 }
 
 func newScanner(cfg Config) scanner {
@@ -110,7 +112,7 @@ func (s *scanner) scan() scanResult {
 		return r
 	}
 
-	w.resolveBuilds()
+	w.finish()
 	if s.waitForGit {
 		r.git = s.findGitOperation(&r)
 	}
@@ -171,6 +173,15 @@ type walk struct {
 	unlisted  []unlistedFile
 }
 
+// finish adds what is known only once all directories have been read.
+func (w *walk) finish() {
+	w.resolveBuilds()
+	if w.recursive {
+		w.embedCharts()
+	}
+	w.ignoreUnlisted()
+}
+
 // readRoot reads the directory, or the single manifest that is in its place.
 func (w *walk) readRoot() error {
 	if w.allowFile {
@@ -220,7 +231,11 @@ func (w *walk) readDir(name string, depth int) error {
 		}
 	}
 	handled := w.readKustomization(name, entries, depth)
-	if !handled {
+	switch {
+	case handled:
+	case depth > 0 && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ChartFile }):
+		w.skipChart(name)
+	default:
 		w.readEntries(name, entries, depth)
 	}
 	return nil
