@@ -130,6 +130,9 @@ func (c *Controller) evaluate(ctx context.Context, p *plan, r preflight.Request,
 func (c *Controller) render(ctx context.Context, p *plan) error {
 	p.edit = rollout.Edit{Before: p.from.Documents, After: p.to.Documents}
 	if c.cfg.Charts != nil {
+		if err := c.resolveRanges(ctx, p); err != nil {
+			return err
+		}
 		var problem *manifest.Problem
 		if p.edit, problem = c.cfg.Charts.Render(ctx, versionOf(&p.from), versionOf(&p.to)); problem != nil {
 			return &fetchError{problem: *problem}

@@ -3,14 +3,17 @@ package apps
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // A plan is a step from the active revision to another. Suppose that the owner edits the image of db from postgres:16
@@ -35,6 +38,8 @@ type planRequest struct {
 	exact bool
 	// refresh are the tags to resolve again whatever their pull policy, as for "holdfast update".
 	refresh []string
+	// resolvesRanges is set if the ranges of the charts' versions are resolved again too.
+	resolvesRanges bool
 	// dryRun is set if the registry is only queried for the digests of those tags, and nothing is pulled.
 	dryRun bool
 	// rejected is [revision.Record.RejectedImages], or nil if the owner wants to try those images again. If a tag
@@ -60,6 +65,8 @@ type planProgress struct {
 	rendered, pulled bool
 	// skipped are the digests that tags have resolved to, but that were rejected. "holdfast update" lists them.
 	skipped revision.Pins
+	// chartUpdates are the ranges that have a new version.
+	chartUpdates []control.ImageUpdate
 
 	// awaited is [datacheck.History.Awaited]: the volumes that an earlier attempt has found empty.
 	awaited []poddata.Location
@@ -79,6 +86,11 @@ func (a *application) newPlan(to revision.Revision) plan {
 }
 
 func (p plan) isFirst() bool { return len(p.from.Documents) == 0 }
+
+// movesPins reports whether a rendered plan between equal files changes an image or the version of a chart.
+func (p plan) movesPins() bool {
+	return len(p.edit.Repinned) > 0 || !maps.Equal(p.from.Charts, p.to.Charts)
+}
 
 // startsFrom reports whether a plan was made while a revision was active.
 func (p plan) startsFrom(r *revision.Revision) bool {
@@ -123,6 +135,7 @@ func planEdit(a *application) plan {
 	p.wasGood = a.WasGood(a.desired)
 	p.awaited = a.Awaited()
 	p.to.Pins = a.Active.Pins
+	p.to.Charts = helmchart.KeepPins(versionOf(a.desired), versionOf(cmp.Or(a.Fallback, a.Active)), versionOf(a.Active))
 	if !a.asksForRetry() {
 		p.rejected = a.RejectedImages
 	}
@@ -134,8 +147,10 @@ func planEdit(a *application) plan {
 		p.to.Restored = true
 		p.exact = true
 		p.undoes = true
+		p.to.Charts = a.Fallback.Charts
 		if a.HasUpdateOnTrial() && a.Trial.DataRisk() != "" {
 			// The owner has not undone the update, and the older images may be unable to read the data.
+			p.to.Charts = helmchart.KeepPins(versionOf(a.Fallback), versionOf(a.Active))
 			p.to.Pins = merged(p.to.Pins, nil)
 			for id, digests := range a.Active.Pins {
 				p.to.Pins[id] = merged(p.to.Pins[id], digests)

@@ -135,7 +135,7 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 // applyChange applies the change that has passed its checks. An error blocks the check.
 func (c *Controller) applyChange(ctx context.Context, a *application, snapshot snapshotFunc) {
 	p, change := a.forward.plan, a.forward.change
-	isEmpty := (change == revision.Imported || change == revision.Updated) && len(p.edit.Repinned) == 0
+	isEmpty := (change == revision.Imported || change == revision.Updated) && !p.movesPins()
 	if !isEmpty {
 		if err := c.apply(ctx, a, p, snapshot); err != nil {
 			a.forward.fail(p.to.Documents[0], err)

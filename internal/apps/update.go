@@ -10,6 +10,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -17,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-// UpdateImages resolves the tags of an application again, and applies those that have moved as a revision.
-// CronJobs have no pins, so their tags are only pulled.
+// UpdateImages resolves the tags and the charts' ranges of an application again, and applies those that have moved as
+// a revision. CronJobs have no pins, so their tags are only pulled.
 func (c *Controller) UpdateImages(ctx context.Context, name string, opts control.UpdateOptions) ([]control.ImageUpdate, error) {
 	if !c.cfg.Pins.Enabled() {
 		return nil, errors.New(`the node does not record the digests of images; set "pinImages: true" in its configuration`)
@@ -56,7 +57,7 @@ func (c *Controller) update(ctx context.Context, name string, p plan, opts contr
 	if err != nil {
 		return nil, fmt.Errorf("application %s is unchanged: %w", name, err)
 	}
-	if p.dryRun || len(p.edit.Repinned) == 0 {
+	if p.dryRun || !p.movesPins() {
 		return updates, nil
 	}
 
@@ -113,10 +114,33 @@ func (a *application) updateProblems() []health.Problem {
 
 func planUpdate(a *application, opts control.UpdateOptions) plan {
 	p := planImages(a, a.pinnedTags())
+	p.resolvesRanges = true
 	if opts.SkipRolledBack {
 		p.rejected = a.RejectedImages
 	}
 	return p
+}
+
+// resolveRanges pins the newest version of each chart that has a range, if the plan asks for that.
+func (c *Controller) resolveRanges(ctx context.Context, p *plan) error {
+	if !p.resolvesRanges {
+		return nil
+	}
+	moves, problem := c.cfg.Charts.Moves(ctx, versionOf(&p.from))
+	if problem != nil {
+		return &fetchError{problem: *problem}
+	}
+
+	p.chartUpdates = nil
+	for _, move := range moves {
+		isRejected := slices.Contains(p.rejected[revision.ChartTag(move.Release)], move.To)
+		p.chartUpdates = append(p.chartUpdates, control.ImageUpdate{Image: "chart " + move.Chart, From: move.From, To: move.To, Skipped: isRejected})
+		if !isRejected {
+			p.to.Charts = merged(p.to.Charts, map[string]string{move.Release: helmchart.WithPin(p.to.Charts[move.Release], move.To)})
+			p.to.Restored = false // the new version needs its hooks
+		}
+	}
+	return nil
 }
 
 // findUpdates renders a plan, and returns the tags that have moved. Except in a dry run, it pulls them.
@@ -124,7 +148,7 @@ func (c *Controller) findUpdates(ctx context.Context, p *plan) ([]control.ImageU
 	if err := c.render(ctx, p); err != nil {
 		return nil, err
 	}
-	var updates []control.ImageUpdate
+	updates := slices.Clone(p.chartUpdates)
 	add := func(update control.ImageUpdate) {
 		if update.From != update.To && !slices.Contains(updates, update) {
 			updates = append(updates, update)

@@ -26,5 +26,6 @@ func (s *chartSpec) hasName(name string) bool {
 
 // chartMetadata is the content of a Chart.yaml.
 type chartMetadata struct {
-	Name string `json:"name"`
+	Name    string `json:"name"`
+	Version string `json:"version"`
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -101,7 +102,8 @@ func (o *operation) deployArgs(ctx context.Context, origin string, command ...st
 	if err != nil {
 		return nil, err
 	}
-	labels := fmt.Sprintf("--labels=%s=%s,%s=%s", originLabel, origin, digestLabel, o.values.digest)
+	digest, pin := SplitPin(o.values.digest)
+	labels := fmt.Sprintf("--labels=%s=%s,%s=%s,%s=%s", originLabel, origin, digestLabel, digest, pinLabel, strings.ReplaceAll(pin, "+", "_"))
 	if applier.Exempt(o.chart.doc.Meta()) {
 		labels += "," + exemptLabel + "=false" // as with the prune annotation, "false" means exempt
 	}

@@ -28,7 +28,7 @@ import (
 const cacheGrace = 5 * time.Minute
 
 // cacheName returns the file name of a chart's archive in the cache.
-func cacheName(s *chartSpec) string {
+func cacheName(s chartSpec) string {
 	digest, _ := digestOf(s.Repo, s.Chart, s.Version) // strings always encode
 	return digest + ".tgz"
 }
@@ -36,7 +36,7 @@ func cacheName(s *chartSpec) string {
 // fetch returns the path of a chart's archive. Each source is downloaded once, so that
 // an edit of the values needs no network and never changes the chart's version.
 func (o *operation) fetch(ctx context.Context) (string, error) {
-	spec := &o.chart.spec
+	spec := o.chart.spec.pinned(o.goal.Digest)
 	if spec.ChartContent != "" {
 		data, err := spec.archive()
 		if err != nil {
@@ -50,23 +50,9 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 		return cached, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, remote.DownloadTimeout)
-	defer cancel()
-	var data []byte
-	err := o.repositories.Do(spec.repository(), func() error {
-		return o.withLocalNames(ctx, func() (err error) {
-			data, err = o.pull(ctx)
-			return err
-		})
-	})
-	if _, namesField := errors.AsType[*fieldError](err); namesField {
-		return "", err
-	}
-	if errors.Is(err, errTooLarge) {
-		return "", &fieldError{field: "spec.chart", message: errTooLarge.Error(), hint: tooLargeHint}
-	}
+	data, err := o.pullVersion(ctx, spec.Version)
 	if err != nil {
-		return "", &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
+		return "", err
 	}
 
 	err = os.MkdirAll(o.cfg.CacheDir, 0o700)
@@ -79,8 +65,26 @@ func (o *operation) fetch(ctx context.Context) (string, error) {
 	return o.write(data), nil
 }
 
-// pull downloads the chart.
-func (o *operation) pull(ctx context.Context) ([]byte, error) {
+// pullVersion downloads a version of the chart, or the newest in a range. Its error names a field.
+func (o *operation) pullVersion(ctx context.Context, version string) (data []byte, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, remote.DownloadTimeout)
+	defer cancel()
+	err := o.repositories.Do(o.chart.spec.repository(), func() error {
+		return o.withLocalNames(ctx, func() (err error) {
+			data, err = o.pull(ctx, version)
+			return err
+		})
+	})
+	if _, namesField := errors.AsType[*fieldError](err); namesField || err == nil {
+		return data, err
+	}
+	if errors.Is(err, errTooLarge) {
+		return nil, &fieldError{field: "spec.chart", message: errTooLarge.Error(), hint: tooLargeHint}
+	}
+	return nil, &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
+}
+
+func (o *operation) pull(ctx context.Context, version string) ([]byte, error) {
 	spec := &o.chart.spec
 	caFile, err := o.caFile(ctx)
 	if err != nil {
@@ -118,7 +122,7 @@ func (o *operation) pull(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	flags = append(flags, "--registry-config="+o.write(registry), "--version="+spec.Version, fmt.Sprint("--plain-http=", spec.PlainHTTP))
+	flags = append(flags, "--registry-config="+o.write(registry), "--version="+version, fmt.Sprint("--plain-http=", spec.PlainHTTP))
 	return o.download(ctx, reference, flags)
 }
 
@@ -258,7 +262,7 @@ func (o *operation) registryConfig(ctx context.Context, auth credentials) ([]byt
 }
 
 // trimCache removes the archives that no chart has used for cacheGrace.
-func (c *Controller) trimCache(set chartSet) {
+func (c *Controller) trimCache(desired *desiredState) {
 	files, err := os.ReadDir(c.cfg.CacheDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.cfg.Log.Warn("cannot remove unused charts", "dir", c.cfg.CacheDir, "err", err)
@@ -269,8 +273,9 @@ func (c *Controller) trimCache(set chartSet) {
 		unused[file.Name()] = cmp.Or(c.unusedSince[file.Name()], time.Now())
 	}
 
-	for _, ch := range set.charts {
-		delete(unused, cacheName(&ch.spec))
+	for release, ch := range desired.charts {
+		delete(unused, cacheName(ch.spec))
+		delete(unused, cacheName(ch.spec.pinned(desired.goals[release.String()].Digest)))
 	}
 	c.unusedSince = unused
 

@@ -78,7 +78,7 @@ func (r *round) reconcile(ctx context.Context) error {
 	}
 	errs = append(errs, r.managed.save(r.releases))
 	r.cfg.Report(r.report.problems, r.report.others)
-	r.trimCache(r.desired.chartSet)
+	r.trimCache(r.desired)
 	r.statuses.Store(&statuses)
 	r.reconciled.Notify()
 	return errors.Join(errs...) // the releases are independent

@@ -85,6 +85,7 @@ func (c *Controller) Render(ctx context.Context, from, to Version) (rollout.Edit
 	for release, ch := range newChartSet(to.Documents).charts {
 		op := c.preview(ch, to.Documents)
 		digest := to.Digests[release.String()]
+		op.goal.Digest = digest // for its pin
 		after, found, err := op.stored(ctx, digest)
 		reusable := found && (to.Restore || digest == from.Digests[release.String()])
 		if err == nil && !reusable {
@@ -155,7 +156,7 @@ func (o *operation) renderNext(ctx context.Context, edit *rollout.Edit, known bo
 	return c, err
 }
 
-// dryRun renders the operation's step in a workspace of its own, and checks that an upgrade loses no password.
+// dryRun renders the operation's step in a workspace of its own.
 func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	if o.values, err = o.loadValues(ctx); err != nil {
 		return content{}, err
@@ -163,16 +164,29 @@ func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	if err := o.checkNamespace(ctx); err != nil {
 		return content{}, err
 	}
+	err = o.inWorkspace(ctx, func() (err error) {
+		c, err = o.renderStep(ctx)
+		return err
+	})
+	return c, err
+}
+
+// inWorkspace calls f with a workspace, for Helm commands that change nothing.
+func (o *operation) inWorkspace(ctx context.Context, f func() error) error {
 	if err := o.renderings.Acquire(ctx, 1); err != nil {
-		return content{}, err
+		return err
 	}
 	defer o.renderings.Release(1)
 
 	if err := o.createWorkspace(); err != nil {
-		return content{}, err
+		return err
 	}
-	defer func() { err = errors.Join(err, filetree.Remove(o.dir)) }()
+	err := f()
+	return errors.Join(err, filetree.Remove(o.dir))
+}
 
+// renderStep renders the operation's step, and checks that an upgrade loses no password.
+func (o *operation) renderStep(ctx context.Context) (content, error) {
 	args, err := o.deployArgs(ctx, originCreated, string(o.step))
 	if err != nil {
 		return content{}, err
@@ -182,7 +196,7 @@ func (o *operation) dryRun(ctx context.Context) (c content, err error) {
 	}
 
 	args = append(args, "--reset-values")
-	c, err = o.render(ctx, args)
+	c, err := o.render(ctx, args)
 	isApplied := o.history.last().status == statusDeployed && o.history.last().digest == o.values.digest
 	if err != nil || isApplied || rollout.SkipsPreflight(o.unapplied) {
 		return c, err

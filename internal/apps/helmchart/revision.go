@@ -26,6 +26,8 @@ const (
 	originLabel = "holdfast.dev/chart"
 	// digestLabel identifies the documents and values that the revision was made from.
 	digestLabel = "holdfast.dev/chart-digest"
+	// pinLabel is the version that the digest pins, with "_" for "+", or is empty.
+	pinLabel = "holdfast.dev/chart-version"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
 	// markLabel contains the applier's mark for the release's name. A copy of the release from a backup has another.
@@ -186,7 +188,7 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 		number:     number,
 		status:     labels["status"],
 		origin:     labels[originLabel],
-		digest:     labels[digestLabel],
+		digest:     WithPin(labels[digestLabel], strings.ReplaceAll(labels[pinLabel], "_", "+")),
 		mark:       labels[markLabel],
 		exempt:     labels[exemptLabel] == "false",
 		restorable: labels[restorableLabel] == "true",

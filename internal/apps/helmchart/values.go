@@ -74,8 +74,9 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 		}
 	}
 
-	var err error
-	v.digest, err = digestOf(identity...)
+	digest, err := digestOf(identity...)
+	_, pin := SplitPin(o.goal.Digest)
+	v.digest = WithPin(digest, pin)
 	return v, err
 }
 

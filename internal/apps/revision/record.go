@@ -131,7 +131,8 @@ type Record struct {
 	// The fields below concern images.
 
 	// RejectedImages has, for each tag, the digests that were rolled back since its last good update. If shop:latest
-	// still names such a digest, an edit or a nightly update keeps the image that runs.
+	// still names such a digest, an edit or a nightly update keeps the image that runs. It has the versions of a chart
+	// in the same way, under its [ChartTag].
 	RejectedImages map[string][]string `json:"rejectedImages,omitempty"`
 	// Imported are the tags for which an image has been loaded from an archive, and has not become a revision yet.
 	Imported []string `json:"imported,omitempty"`
@@ -256,7 +257,8 @@ func (r *Record) Works() bool {
 // IsEquivalent reports whether another revision has the documents and images of the active one, which is good. A
 // return to it would change nothing.
 func (r *Record) IsEquivalent(other *Revision) bool {
-	return r.Phase == Good && other.Number != r.Active.Number && other.Digest() == r.Active.Digest() && slices.Equal(other.Images, r.Active.Images)
+	return r.Phase == Good && other.Number != r.Active.Number && other.Digest() == r.Active.Digest() &&
+		slices.Equal(other.Images, r.Active.Images) && maps.Equal(other.Charts, r.Active.Charts)
 }
 
 // Accept makes the active revision the last good one.
@@ -393,7 +395,8 @@ func (r *Record) isRepetition(i int) bool {
 	entry := r.History[i]
 	digest := entry.Digest()
 	return i > 0 && r.History[i-1].Digest() == digest && slices.ContainsFunc(r.History[:i], func(earlier *Revision) bool {
-		return earlier.Outcome == entry.Outcome && maps.EqualFunc(earlier.Pins, entry.Pins, maps.Equal) && earlier.Digest() == digest
+		return earlier.Outcome == entry.Outcome && maps.EqualFunc(earlier.Pins, entry.Pins, maps.Equal) &&
+			maps.Equal(earlier.Charts, entry.Charts) && earlier.Digest() == digest
 	})
 }
 

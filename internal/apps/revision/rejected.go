@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 )
 
 // RejectImages records the digests that a return from one revision to another gives up. The digests of the
@@ -26,9 +28,19 @@ func (r *Record) setRejected(tag string, digests []string) {
 	}
 }
 
-// movedTags iterates over the tags that both revisions pin, with the digests that only the second has.
+// ChartTag returns the key of a release in [Record.RejectedImages].
+func ChartTag(release string) string { return "chart " + release }
+
+// movedTags iterates over the tags that both revisions pin, with the digests that only the second has. It includes
+// the versions of charts that only the second pins.
 func movedTags(from, to *Revision) iter.Seq2[string, string] {
 	return func(yield func(tag, digest string) bool) {
+		for release, digest := range to.Charts {
+			_, old := helmchart.SplitPin(from.Charts[release])
+			if _, version := helmchart.SplitPin(digest); version != "" && version != old && !yield(ChartTag(release), version) {
+				return
+			}
+		}
 		for _, digests := range to.Pins {
 			for tag, digest := range digests {
 				old := from.Pins.Of(tag)

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
@@ -29,7 +30,7 @@ type Revision struct {
 	// Documents are those of the source, so a chart is its HelmChart. The [Store] saves them as Refs.
 	Documents []manifest.Document `json:"-"`
 	Refs      []int               `json:"documents"`
-	// Charts has the digest of each Helm release, which covers values that are in no document.
+	// Charts has the digest of each Helm release, which covers values that are in no document. It may pin a version.
 	Charts map[string]string `json:"charts,omitempty"`
 	Pins   Pins              `json:"pins,omitempty"`
 
@@ -94,14 +95,17 @@ func (p Pins) With(image rollout.Image, digest string) Pins {
 	return pins
 }
 
-// Digest identifies the documents and values. Comments, formatting, order and file names do not count.
+// Digest identifies the documents and values. Comments, formatting, order, file names and pins do not count.
 func (r *Revision) Digest() string {
 	var sums []string
 	for _, d := range r.Documents {
 		sum := d.Sum()
 		sums = append(sums, hex.EncodeToString(sum[:]))
 	}
-	sums = slices.AppendSeq(sums, maps.Values(r.Charts))
+	for _, digest := range r.Charts {
+		unpinned, _ := helmchart.SplitPin(digest)
+		sums = append(sums, unpinned)
+	}
 	slices.Sort(sums)
 
 	sum := sha256.Sum256([]byte("[" + strings.Join(sums, " ") + "]"))

@@ -104,7 +104,8 @@ type Revision struct {
 	Message string `json:"message,omitempty"`
 }
 
-// An ImageUpdate is a tag that resolves to another image than the pinned one.
+// An ImageUpdate is a tag that resolves to another image than the pinned one. For the range of a chart, Image is
+// "chart NAME", and From and To are versions.
 type ImageUpdate struct {
 	Image string `json:"image"`
 	From  string `json:"from"`
