@@ -22,7 +22,10 @@ import (
 // creates a revision, and names one object at a time.
 var foreignObject = regexp.MustCompile(`(\w+) "([^"]+)" in namespace "([^"]*)" exists and cannot be imported`)
 
-const claimKind = "PersistentVolumeClaim"
+const (
+	claimKind  = "PersistentVolumeClaim"
+	skipSchema = "--skip-schema-validation"
+)
 
 // retainedKinds maps the kinds of the objects that outlive their release to their resources.
 var retainedKinds = map[string]schema.GroupVersionResource{
@@ -36,11 +39,16 @@ var retainedKinds = map[string]schema.GroupVersionResource{
 // helmAdopting runs a Helm command. If the chart has a claim that exists without an owner, such as a claim
 // that was created to import data, the release adopts the claim and the command runs again. The release
 // also adopts the objects that a removed release has left, as after a rename, and those of [Goal.Adopted].
+// The command also runs again if it can only skip a schema.
 func (o *operation) helmAdopting(ctx context.Context, args ...string) error {
 	adopted := map[health.Object]bool{}
 	for {
 		cause := o.runHelm(ctx, args, (*exec.Cmd).Wait)
 		printed, ok := errors.AsType[*commandError](cause)
+		if ok && printed.hasRemoteSchema && !o.guard.hasRevision.Load() && !slices.Contains(args, skipSchema) {
+			args = slices.Concat(args, []string{skipSchema, "--labels=" + schemaLabel + "=" + schemaSkipped})
+			continue
+		}
 		if !ok || printed.foreign.Kind == "" {
 			return cause
 		}

@@ -104,6 +104,7 @@ func (o *operation) deployArgs(ctx context.Context, origin string, command ...st
 	}
 	digest, pin := SplitPin(o.values.digest)
 	labels := fmt.Sprintf("--labels=%s=%s,%s=%s,%s=%s", originLabel, origin, digestLabel, digest, pinLabel, strings.ReplaceAll(pin, "+", "_"))
+	labels += "," + schemaLabel + "=" // Helm would copy that of the last revision
 	if applier.Exempt(o.chart.doc.Meta()) {
 		labels += "," + exemptLabel + "=false" // as with the prune annotation, "false" means exempt
 	}

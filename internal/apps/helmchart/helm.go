@@ -148,6 +148,8 @@ type commandError struct {
 	message string
 	// foreign is the existing object that Helm has refused to take over, or zero. The message may mask its name.
 	foreign health.Object
+	// hasRemoteSchema is set if the only error is that a schema of the values refers to another, which Helm never loads.
+	hasRemoteSchema bool
 }
 
 func (e *commandError) Error() string { return e.message }
@@ -155,6 +157,8 @@ func (e *commandError) Error() string { return e.message }
 // newCommandError converts what Helm has printed after "Error: ".
 func newCommandError(output string, masker *helmerror.Masker) *commandError {
 	e := &commandError{message: masker.Error(output)}
+	// Helm checks the schemas of all subcharts, and begins a line with "- at" for each invalid value.
+	e.hasRemoteSchema = strings.Contains(output, "external schema $ref resolution is not supported") && !strings.Contains(output, "- at '")
 	if match := foreignObject.FindStringSubmatch(output); match != nil {
 		e.foreign = health.Object{Kind: match[1], Namespace: match[3], Name: match[2]}
 	}

@@ -63,6 +63,12 @@ func (r *report) addChart(op *operation, state *releaseState) {
 		r.others = append(r.others, missing.problem(doc))
 	}
 
+	if op.history.last().skipsSchema {
+		r.others = append(r.others, doc.Warning(health.HelmSchemaSkipped, "spec.chart",
+			"a values.schema.json of the chart is skipped, because it refers to another schema, which Helm does not load",
+			"check the values against the chart's documentation; if the chart is yours, copy that schema into its values.schema.json"))
+	}
+
 	f := op.lastFailure(state)
 	fieldErr, _ := errors.AsType[*fieldError](state.err)
 	switch {

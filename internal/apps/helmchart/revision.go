@@ -28,6 +28,8 @@ const (
 	digestLabel = "holdfast.dev/chart-digest"
 	// pinLabel is the version that the digest pins, with "_" for "+", or is empty.
 	pinLabel = "holdfast.dev/chart-version"
+	// schemaLabel is schemaSkipped if Helm could not check the values against a schema, or is empty.
+	schemaLabel = "holdfast.dev/chart-schema"
 	// exemptLabel has the name of the prune annotation. So it is "false" while the document is exempt from pruning.
 	exemptLabel = applier.PruneAnnotation
 	// markLabel contains the applier's mark for the release's name. A copy of the release from a backup has another.
@@ -40,6 +42,7 @@ const (
 	// removedAnnotation marks the end of a removal, and lists the claims that were retained.
 	removedAnnotation = "holdfast.dev/chart-removed"
 
+	schemaSkipped = "skipped"
 	originCreated = "created"
 	originAdopted = "adopted" // the release existed before its document
 )
@@ -65,6 +68,8 @@ type revision struct {
 	digest string
 	// mark is "" until the reconcile after an installation, and in the revisions of releases before 0.7.0.
 	mark string
+	// skipsSchema is set if a schema has not checked the values.
+	skipsSchema bool
 	// exempt is set if the release is exempt from pruning.
 	exempt  bool
 	failure failure
@@ -184,14 +189,15 @@ func revisionOf(secret *metav1.ObjectMeta) (revision, bool) {
 	}
 
 	r := revision{
-		secret:     secret.Name,
-		number:     number,
-		status:     labels["status"],
-		origin:     labels[originLabel],
-		digest:     WithPin(labels[digestLabel], strings.ReplaceAll(labels[pinLabel], "_", "+")),
-		mark:       labels[markLabel],
-		exempt:     labels[exemptLabel] == "false",
-		restorable: labels[restorableLabel] == "true",
+		secret:      secret.Name,
+		number:      number,
+		status:      labels["status"],
+		origin:      labels[originLabel],
+		digest:      WithPin(labels[digestLabel], strings.ReplaceAll(labels[pinLabel], "_", "+")),
+		mark:        labels[markLabel],
+		skipsSchema: labels[schemaLabel] == schemaSkipped,
+		exempt:      labels[exemptLabel] == "false",
+		restorable:  labels[restorableLabel] == "true",
 	}
 	r.retainedClaims, r.removed = annotations[removedAnnotation]
 	_ = json.Unmarshal([]byte(annotations[failureAnnotation]), &r.failure) // usually absent

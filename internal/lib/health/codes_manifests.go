@@ -18,6 +18,8 @@ const (
 	HelmReleaseFailed Code = "HelmReleaseFailed"
 	// HelmRemovalPending means that the file of a chart is gone, and its release, whose removal cannot be undone, is uninstalled unless the file returns within five minutes.
 	HelmRemovalPending Code = "HelmRemovalPending"
+	// HelmSchemaSkipped means that the values of a chart are not checked against one of its schemas, because that schema refers to a remote one.
+	HelmSchemaSkipped Code = "HelmSchemaSkipped"
 	// IneffectiveField means that a manifest sets a field that has no effect.
 	IneffectiveField Code = "IneffectiveField"
 	// ManifestSuspicious means that "holdfast check" has found a manifest that is valid, but probably a mistake.

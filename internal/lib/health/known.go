@@ -51,6 +51,7 @@ var knownCodes = []Code{
 	HelmReleaseBusy,
 	HelmReleaseFailed,
 	HelmRemovalPending,
+	HelmSchemaSkipped,
 	HistoryNotSaved,
 	HostPathNotBackedUp,
 	HostUnfit,
