@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -34,22 +35,29 @@ func (g *guard) updateRevision(req *http.Request) (*http.Response, error) {
 	return g.sendRevision(req, body)
 }
 
-// sendRevision forwards the Secret of a revision. The command's own revision gets the retained passwords.
+// sendRevision forwards the Secret of a revision. The command's own revision gets the retained passwords, and a
+// label that has the status of its content.
 func (g *guard) sendRevision(req *http.Request, body []byte) (*http.Response, error) {
-	if len(g.passwords) == 0 {
-		return g.send(req, body)
-	}
 	obj, _, _ := scheme.Codecs.UniversalDeserializer().Decode(body, nil, nil) // the API reports an invalid body
 	secret, ok := obj.(*corev1.Secret)
 	if !ok || secret.Name != g.revisionName() {
 		return g.send(req, body)
 	}
 
-	release, err := g.passwords.insertInRelease(secret.Data["release"], g.deletion.Release.Namespace)
-	if err != nil {
-		return nil, fmt.Errorf("record the passwords of revision %d: %w", g.revision, err)
+	// An interrupted Helm records the failure while its work continues, and may read the status twice with different
+	// results. The node would then see a deployed release in the label, and Helm a failed one in the content.
+	var release struct{ Info struct{ Status string } }
+	if helmrecord.Decode(secret.Data["release"], &release) == nil && release.Info.Status != "" {
+		metav1.SetMetaDataLabel(&secret.ObjectMeta, "status", release.Info.Status)
 	}
-	secret.Data["release"] = release
+
+	if len(g.passwords) > 0 {
+		var err error
+		secret.Data["release"], err = g.passwords.insertInRelease(secret.Data["release"], g.deletion.Release.Namespace)
+		if err != nil {
+			return nil, fmt.Errorf("record the passwords of revision %d: %w", g.revision, err)
+		}
+	}
 	req = req.Clone(req.Context())
 	req.Header.Set("Content-Type", runtime.ContentTypeJSON)
 	return g.sendJSON(req, secret)

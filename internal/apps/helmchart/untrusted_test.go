@@ -329,3 +329,25 @@ func TestGuardHidesUntrustedRevisions(t *testing.T) {
 	expect(http.MethodGet, path+"/"+forged.Name, "", http.StatusNotFound)
 	expect(http.MethodPost, path, encode(storedRevision(t, "shop", 2, "pending-upgrade", ownLabels)), http.StatusOK)
 }
+
+func TestStatusLabelFollowsTheContent(t *testing.T) {
+	secret := storedRevision(t, "shop", 1, statusDeployed, ownLabels)
+	release, err := helmrecord.Encode(map[string]any{"info": map[string]any{"status": statusFailed}})
+	testkit.Must(t, err)
+	secret.Data["release"] = release
+	body, err := runtime.Encode(protobuf.NewSerializer(scheme.Scheme, scheme.Scheme), secret)
+	testkit.Must(t, err)
+
+	var stored corev1.Secret
+	g := &guard{deletion: applier.HelmDeletion{Release: shop}, revision: 1, next: transportFunc(func(req *http.Request) (*http.Response, error) {
+		sent, err := io.ReadAll(req.Body)
+		testkit.Must(t, err)
+		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, runtime.DecodeInto(scheme.Codecs.UniversalDeserializer(), sent, &stored)
+	})}
+	resp, err := g.RoundTrip(httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/api/v1/namespaces/kube-system/secrets/"+secret.Name, strings.NewReader(string(body))))
+	testkit.Must(t, err)
+	resp.Body.Close()
+	if got := stored.Labels["status"]; got != statusFailed {
+		t.Errorf("got the label %q, want %q", got, statusFailed)
+	}
+}
