@@ -1,6 +1,7 @@
 package apikinds
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -48,11 +49,24 @@ func CheckCustomResources(docs []manifest.Document, installed ...apiextensionsv1
 	return all
 }
 
+// FluxRemedy returns the remedy for a document of Flux that has no definition, or "" for another document. With
+// only its definition, such a document would be applied and have no effect.
+func FluxRemedy(d manifest.Document) shellword.Remedy {
+	switch {
+	case !strings.HasSuffix(d.Key.Group, ".toolkit.fluxcd.io"):
+		return ""
+	case d.Key.Kind == "HelmRelease", d.Key.Kind == "HelmRepository":
+		return "only Flux acts on it: install Flux with its controllers, or replace the HelmRelease and its source by a HelmChart of helm.cattle.io/v1"
+	default:
+		return "only Flux acts on it: install Flux with its controllers"
+	}
+}
+
 func checkCustomResource(d manifest.Document, obj *unstructured.Unstructured, crd *apiextensionsv1.CustomResourceDefinition) []manifest.Problem {
 	if crd == nil {
 		return []manifest.Problem{d.Problem(manifest.ReasonUnsupported, "kind",
 			fmt.Sprintf("no CustomResourceDefinition for kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()),
-			"add it to the manifests, or use --crds-from-node or --skip-unknown-kinds")}
+			cmp.Or(FluxRemedy(d), "add it to the manifests, or use --crds-from-node or --skip-unknown-kinds"))}
 	}
 
 	if !apihelpers.HasServedCRDVersion(crd, d.GVK.Version) {

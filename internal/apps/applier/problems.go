@@ -1,6 +1,7 @@
 package applier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/rejection"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -113,5 +115,6 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 
 func unservedKind(d manifest.Document) manifest.Problem {
 	message := fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion())
-	return d.Problem(manifest.ReasonUnsupported, "kind", message, "install its CustomResourceDefinition; the document is applied then")
+	hint := cmp.Or(apikinds.FluxRemedy(d), "install its CustomResourceDefinition; the document is applied then")
+	return d.Problem(manifest.ReasonUnsupported, "kind", message, hint)
 }
