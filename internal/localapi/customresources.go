@@ -39,7 +39,7 @@ func (s *Server) newCustomResourceServer(cfg genericapiserver.Config, a *api) (*
 	return crdserving.New(config, notFound, s.cfg.SchemaRetention)
 }
 
-// CustomResources returns the status of the custom resources that come from a manifest or a chart. It
+// CustomResources returns the status of the custom resources that may be problems. It
 // loads no schema. The server must be ready.
 func (s *Server) CustomResources(ctx context.Context) ([]customstatus.Resource, error) {
 	a := s.api.Load()

@@ -33,7 +33,7 @@ func testCustomStatus(t *testing.T, s *Server) {
 		spec: {group: `+group+`, scope: Namespaced, names: {plural: widgets, kind: Widget}, versions: [{name: v1, served: true, storage: true,
 		schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`)
 	set := func(i int, ready string) {
-		applyEventually(t, s, "default", fmt.Sprintf(`{apiVersion: %s/v1, kind: Widget, metadata: {name: w%d, labels: {holdfast.dev/manifest: folder}},
+		applyEventually(t, s, "default", fmt.Sprintf(`{apiVersion: %s/v1, kind: Widget, metadata: {name: w%d},
 			status: {conditions: [{type: Ready, status: %q}]}}`, group, i, ready))
 	}
 	expectUnready := func(want int) {

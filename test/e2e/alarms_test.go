@@ -84,9 +84,12 @@ func TestAlarms(t *testing.T) {
 				`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: databases.example.com}, spec: {group: example.com,
   scope: Namespaced, names: {plural: databases, kind: Database}, versions: [{name: v1, served: true, storage: true, subresources: {status: {}},
   schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`,
-				`{apiVersion: example.com/v1, kind: Database, metadata: {name: main}}`,
 			},
 			cause: func() {
+				n.eventually("a client creates the resource", func() error {
+					_, err := n.tryKubectl(`{apiVersion: example.com/v1, kind: Database, metadata: {name: main}}`, "apply", "-f", "-")
+					return err
+				})
 				n.eventually("the operator sets the status", func() error {
 					_, err := n.tryKubectl("", "patch", "databases.example.com", "main", "--subresource=status", "--type=merge", "-p",
 						`{"status": {"conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": "2020-01-01T00:00:00Z"}]}}`)

@@ -46,7 +46,7 @@ const (
 	TargetPortMissing Code = "TargetPortMissing"
 	// TargetPortRefused means that all ready pods of a Service refuse connections to its targetPort, or a pod refuses connections to its host ports.
 	TargetPortRefused Code = "TargetPortRefused"
-	// ResourceNotReady means that a custom resource from a manifest or a chart has not been ready for five minutes, has stalled, or has waited ten minutes for its controller.
+	// ResourceNotReady means that a custom resource has not been ready for five minutes, has stalled, or has waited ten minutes for its controller.
 	ResourceNotReady Code = "ResourceNotReady"
 	// RenewalOverdue means that cert-manager should have renewed a Certificate an hour ago.
 	RenewalOverdue Code = "RenewalOverdue"

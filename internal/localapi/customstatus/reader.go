@@ -41,8 +41,7 @@ func NewReader(store clientv3.KV, prefix string, writeCount func(schema.GroupRes
 	return &Reader{store: store, prefix: prefix, writeCount: writeCount, last: map[schema.GroupResource]reading{}}
 }
 
-// Read returns the objects of the defined resources that come from a manifest or a chart, and have a
-// status that is or may become a problem.
+// Read returns the objects of the defined resources whose status is or may become a problem.
 func (r *Reader) Read(ctx context.Context, defined []schema.GroupResource) ([]Resource, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,12 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-const (
-	manifestLabel     = "holdfast.dev/manifest"
-	releaseAnnotation = "meta.helm.sh/release-name"
-
-	maxMessage = 300 // bytes
-)
+const maxMessage = 300 // bytes
 
 // A Resource is what the usual conventions, known as kstatus, say about a custom resource.
 type Resource struct {
@@ -51,7 +46,6 @@ type stored struct {
 	Metadata struct {
 		Name              string                               `json:"name"`
 		Namespace         string                               `json:"namespace"`
-		Labels            map[string]string                    `json:"labels"`
 		Annotations       map[string]string                    `json:"annotations"`
 		OwnerReferences   []metav1.OwnerReference              `json:"ownerReferences"`
 		CreationTimestamp string                               `json:"creationTimestamp"`
@@ -80,14 +74,14 @@ type condition struct {
 	LastTransitionTime string `json:"lastTransitionTime"`
 }
 
-// parse returns the status of a stored object. It returns false if the object is not from a manifest or a
-// chart, or its status shows nothing that may become a problem.
+// parse returns the status of a stored object. It returns false if the object is derived, or its
+// status shows nothing that may become a problem.
 func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 	// A definition may give these fields other types. The decoder skips such fields, and reads the rest.
 	var object stored
 	_ = json.Unmarshal(data, &object)
 	meta := &object.Metadata
-	if !object.isDeclared() || object.Spec.Suspend && meta.DeletionTimestamp == "" {
+	if object.isDerived() || object.Spec.Suspend && meta.DeletionTimestamp == "" {
 		return Resource{}, false
 	}
 
@@ -173,18 +167,13 @@ func continueFailures(before, now []Resource) {
 	}
 }
 
-// isDeclared reports whether the object comes from a manifest or a chart. An object that an operator has derived
-// from a custom resource does not count, although it may have copied labels and annotations: the custom
-// resource shows its problems.
-func (s *stored) isDeclared() bool {
-	meta := &s.Metadata
-	isDerived := slices.ContainsFunc(meta.OwnerReferences, func(owner metav1.OwnerReference) bool {
+// isDerived reports whether another custom resource controls the object. That resource shows its problems.
+func (s *stored) isDerived() bool {
+	return slices.ContainsFunc(s.Metadata.OwnerReferences, func(owner metav1.OwnerReference) bool {
 		group, _, _ := strings.Cut(owner.APIVersion, "/")
 		isCustom := strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io")
 		return isCustom && owner.Controller != nil && *owner.Controller
 	})
-	hasMark := meta.Labels[manifestLabel] != "" || meta.Annotations[releaseAnnotation] != ""
-	return hasMark && !isDerived
 }
 
 func (s *stored) condition(kind, status string) (condition, bool) {

@@ -20,7 +20,8 @@ func TestParse(t *testing.T) {
 	for name, tc := range map[string]struct{ meta, rest, want string }{
 		"from a file":     {ofFile, unready, "unready since 2: no issuer"},
 		"from a chart":    {ofChart, unready, "unready since 2: no issuer"},
-		"from kubectl":    {"", unready, ""},
+		"from kubectl":    {"", unready, "unready since 2: no issuer"},
+		"from Flux":       {"labels: {kustomize.toolkit.fluxcd.io/name: apps}", unready, "unready since 2: no issuer"},
 		"ready":           {ofFile, `status: {conditions: [{type: Ready, status: "True"}]}`, ""},
 		"reconciling":     {ofFile, `status: {conditions: [{type: Ready, status: Unknown}]}`, "unknown since 1"},
 		"no status":       {ofFile, "", ""},

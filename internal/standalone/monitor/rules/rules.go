@@ -60,7 +60,7 @@ type Input struct {
 	// Disks contains the entries of a standalone node's provisioner.
 	Disks []lifecycle.Status
 
-	// Resources contains a standalone node's custom resources that come from a manifest or a chart.
+	// Resources contains a standalone node's custom resources that may be problems.
 	Resources []customstatus.Resource
 	// APIServices contains those of a standalone node.
 	APIServices []*apiregistrationv1.APIService
