@@ -94,7 +94,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
 	noteErasures(changes, report.Warnings)
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
-	noteFailedReleases(changes, report.Problems)
+	noteFailedReleases(changes, slices.Concat(report.Problems, report.Warnings)) // the owner's rollback is a warning
 	noteSuspended(changes, report.Applications)
 	noteStaticPods(changes, applied)
 	problems := slices.Concat(p.rejected, set.Problems)
