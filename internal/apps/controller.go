@@ -101,6 +101,7 @@ type Controller struct {
 	declarations atomic.Pointer[writers.Declarations]
 	places       *published[workload.Places]
 	down         *published[heldWorkloads]
+	privileged   *published[[]health.Object]
 
 	reported atomic.Pointer[chan struct{}] // closed and replaced after each update of views
 
@@ -116,8 +117,10 @@ type Controller struct {
 	locked bool
 	// adopted is set once every application that has been applied has a record.
 	adopted bool
-	stamper stamper
-	sweeper rollout.Sweeper
+	// knowsCharts is set once the controller of charts has reported their objects.
+	knowsCharts bool
+	stamper     stamper
+	sweeper     rollout.Sweeper
 	// sweepDue is set while pods or Jobs of abandoned revisions may exist.
 	sweepDue bool
 	// held are the problems of the last report, so that each is logged only once.
@@ -158,14 +161,15 @@ func newInput(set manifestdir.Set, prune bool) *input {
 // New returns a Controller. It starts nothing.
 func New(cfg Config) *Controller {
 	c := &Controller{
-		cfg:     cfg,
-		wake:    notify.NewSignal(),
-		calls:   make(chan call),
-		places:  newPublished[workload.Places](),
-		down:    newPublished[heldWorkloads](),
-		apps:    map[string]*application{},
-		store:   &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
-		sweeper: rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
+		cfg:        cfg,
+		wake:       notify.NewSignal(),
+		calls:      make(chan call),
+		places:     newPublished[workload.Places](),
+		down:       newPublished[heldWorkloads](),
+		privileged: newPublished[[]health.Object](),
+		apps:       map[string]*application{},
+		store:      &revision.Store{Path: filepath.Join(cfg.StateDir, storeFile)},
+		sweeper:    rollout.Sweeper{Cluster: cfg.Cluster, Log: cfg.Log},
 	}
 	c.reported.Store(new(make(chan struct{})))
 	c.stamper = stamper{cluster: cfg.Cluster, metadata: cfg.Metadata, keyFile: filepath.Join(cfg.StateDir, "config-digest.key"), wake: c.wake, log: cfg.Log}
@@ -216,6 +220,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		case <-c.cfg.Applier.Reconciled():
 			c.each((*application).onReconciled)
 		case <-chartsReconciled:
+			c.knowsCharts = true
 			c.each((*application).onReconciled)
 		case <-valuesChanged:
 			c.each((*application).onInputChanged)

@@ -18,6 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -59,6 +61,12 @@ func (c *Controller) Refresh(ctx context.Context) {
 	}
 }
 
+// PrivilegedWorkloads returns the workloads of all applications, stopped ones too, that Pod Security would reject. It
+// waits until the objects of the charts are known. It is safe for concurrent use.
+func (c *Controller) PrivilegedWorkloads(ctx context.Context) ([]health.Object, error) {
+	return c.privileged.get(ctx)
+}
+
 // report publishes the state and the problems of every application.
 func (c *Controller) report() {
 	var views []control.Application
@@ -92,6 +100,9 @@ func (c *Controller) report() {
 	// The problems come first, because a reader that finds a new state looks for its cause next.
 	c.cfg.Report(held, rollouts)
 	c.views.Store(&views)
+	if c.knowsCharts || len(desiredReleases(c.sorted())) == 0 {
+		c.privileged.set(control.PrivilegedWorkloads(views))
+	}
 	close(*c.reported.Swap(new(make(chan struct{}))))
 }
 
@@ -513,6 +524,9 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 		if rollout.IsWorkload(d.Key) {
 			view.Workloads = append(view.Workloads, rollout.ObjectOf(d.Key))
 			hostPaths.Insert(rollout.HostPathsOf(d)...)
+			if template, _ := workload.Template(d.Object); template != nil && !rollout.IsJob(d.Key) && !podsecurity.MeetsBaseline(template) {
+				view.Privileged = append(view.Privileged, rollout.ObjectOf(d.Key))
+			}
 		}
 
 		switch obj := d.Object.(type) {

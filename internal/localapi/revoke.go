@@ -107,7 +107,7 @@ func (s *Server) AccountProblems() []health.Problem { return s.guard.Problems() 
 // A webhook may reject that until its pod runs, so it retries until ctx is done.
 func (s *Server) deleteRestoredAccounts(ctx context.Context, client kubernetes.Interface) {
 	for attempt := 1; ; attempt++ {
-		err := accounts.New(client, s.cfg.Security.PodSecurity).RevokeAgain(ctx, s.revocations)
+		err := accounts.New(client, s.cfg.Security.PodSecurity, nil).RevokeAgain(ctx, s.revocations)
 		if err == nil || !retry.Sleep(ctx, retry.Backoff(attempt, time.Second, time.Minute)) {
 			return
 		}

@@ -152,6 +152,7 @@ type Server struct {
 	checkClaim binder.ClaimCheck
 	admitPorts binder.PortAdmission
 	keptPlaces binder.PlaceKeeper
+	privileged accounts.PrivilegedWorkloads
 	// Set by ConnectCharts; may be nil.
 	isManagedRelease func(types.NamespacedName) bool
 	// Set by ConnectClaims; may be nil.
@@ -293,7 +294,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 			return
 		}
 		a.bootstrapped.Store(true)
-		workers.Go(func() { s.guard.Run(workerCtx, a.client, a.informers) })
+		workers.Go(func() { s.guard.Run(workerCtx, a.client, a.informers, s.privileged) })
 		if err := controllers.Run(workerCtx); err != nil {
 			errs <- err
 		}
@@ -382,5 +383,7 @@ func (s *Server) ConnectProvisioner(check binder.ClaimCheck) { s.checkClaim = ch
 // ConnectPorts sets what grants a pod its host ports before it is bound. It must be called before Run.
 func (s *Server) ConnectPorts(admit binder.PortAdmission) { s.admitPorts = admit }
 
-// ConnectApplications sets what keeps the place of a stopped workload. It must be called before Run.
-func (s *Server) ConnectApplications(keeps binder.PlaceKeeper) { s.keptPlaces = keeps }
+// ConnectApplications sets what knows the workloads of stopped applications. It must be called before Run.
+func (s *Server) ConnectApplications(keeps binder.PlaceKeeper, privileged accounts.PrivilegedWorkloads) {
+	s.keptPlaces, s.privileged = keeps, privileged
+}

@@ -97,7 +97,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if n.sources, err = newSources(env, n.api, n.runtime, n.services, n.kubelet.Kubelet, pins, n.hostPorts); err != nil {
 		return nil, err
 	}
-	n.api.ConnectApplications(n.sources.apps.KeptPlaces)
+	n.api.ConnectApplications(n.sources.apps.KeptPlaces, n.sources.apps.PrivilegedWorkloads)
 	if err := n.sources.connectWriters(n.api); err != nil {
 		return nil, err
 	}

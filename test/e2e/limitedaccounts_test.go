@@ -50,6 +50,28 @@ func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 		n.kubectl("delete", "deployment", "tool", "--cascade=foreground")
 	})
 
+	n.subtest("no label keeps a stopped application from starting", func(*testing.T) {
+		n.write("tool.yaml", n.inlineChart("tool", onHost))
+		n.holdfast("wait", "tool")
+		n.mustShell(grant + " --allow-root")
+		n.holdfast("stop", "tool")
+		n.fails(strings.Replace(grant, "--user ci", "--user other", 1), "Deployment default/tool violates")
+
+		n.kubectl("annotate", "-n", "holdfast-accounts", "serviceaccount", "ci", "holdfast.dev/allow-root-")
+		n.holdfast("restart")
+		n.awaitProblem(health.AccountIsRoot, "ci")
+		n.holdfast("start", "tool")
+		n.kubectl("wait", "--for=condition=Available", "deployment/tool")
+
+		n.holdfast("kubeconfig", "--revoke", "ci")
+		n.remove("tool.yaml")
+		n.awaitAbsent("deployment/tool")
+		n.eventually("its pod is gone", func() error {
+			_, err := n.try("kubeconfig", "--user", "ci", "--role", "edit", "--namespace", "default")
+			return err
+		})
+	})
+
 	n.subtest("the account deploys on a listed port", func(t *testing.T) {
 		n.mustShell(grant)
 		ci.awaitUser("kubectl get serviceaccount default")

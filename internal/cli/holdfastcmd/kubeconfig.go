@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
@@ -175,7 +176,9 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	if err != nil {
 		return err
 	}
-	manager := accounts.New(client, settings.Security.PodSecurity)
+	manager := accounts.New(client, settings.Security.PodSecurity, func(context.Context) ([]health.Object, error) {
+		return control.PrivilegedWorkloads(report.Applications), nil
+	})
 	switch {
 	case f.list:
 		return listAccounts(ctx, cmd.OutOrStdout(), manager, f.format)

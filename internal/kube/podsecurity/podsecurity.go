@@ -11,6 +11,7 @@ package podsecurity
 import (
 	"cmp"
 	"fmt"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -25,6 +26,15 @@ func IsLimited(namespace *corev1.Namespace) bool {
 	return hasLabel && level != string(api.LevelPrivileged)
 }
 
+// evaluator is created at its first use.
+var evaluator = sync.OnceValues(func() (policy.Evaluator, error) { return policy.NewEvaluator(policy.DefaultChecks(), nil) })
+
+// MeetsBaseline reports whether the level "baseline" admits the pods of a template.
+func MeetsBaseline(template *corev1.PodTemplateSpec) bool {
+	p, err := New(string(api.LevelBaseline), nil)
+	return err == nil && p.Admits("", template)
+}
+
 // A Policy is the enforced level of each namespace.
 type Policy struct {
 	defaultLevel api.Level
@@ -34,11 +44,11 @@ type Policy struct {
 
 // New returns the policy of a node. defaultLevel is its setting security.podSecurity, or "".
 func New(defaultLevel string, namespaces []*corev1.Namespace) (*Policy, error) {
-	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	checks, err := evaluator()
 	if err != nil {
 		return nil, fmt.Errorf("load the Pod Security checks: %w", err)
 	}
-	p := &Policy{defaultLevel: api.Level(defaultLevel), labels: map[string]map[string]string{}, evaluator: evaluator}
+	p := &Policy{defaultLevel: api.Level(defaultLevel), labels: map[string]map[string]string{}, evaluator: checks}
 	for _, namespace := range namespaces {
 		p.labels[namespace.Name] = namespace.Labels
 	}

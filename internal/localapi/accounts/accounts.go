@@ -28,6 +28,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 const (
@@ -84,12 +85,17 @@ type Manager struct {
 	api kubernetes.Interface
 	// defaultLevel is the node's Pod Security level for namespaces without a label, or "".
 	defaultLevel string
+	privileged   PrivilegedWorkloads
 }
 
+// PrivilegedWorkloads returns the workloads of the owner's applications that the level "baseline" would reject. The API
+// does not have those of a stopped application.
+type PrivilegedWorkloads func(context.Context) ([]health.Object, error)
+
 // New returns a Manager. client must have an administrator's permissions. defaultLevel is the node's setting
-// security.podSecurity, or "".
-func New(client kubernetes.Interface, defaultLevel string) *Manager {
-	return &Manager{client, defaultLevel}
+// security.podSecurity, or "". privileged may be nil.
+func New(client kubernetes.Interface, defaultLevel string, privileged PrivilegedWorkloads) *Manager {
+	return &Manager{client, defaultLevel, privileged}
 }
 
 // Grant returns a new token for an account, creating the account if needed. It rejects a change of

@@ -35,7 +35,7 @@ func newManager(t *testing.T) (*Manager, *fake.Clientset) {
 		r.Status.ExpirationTimestamp = metav1.NewTime(now.Add(time.Duration(*r.Spec.ExpirationSeconds) * time.Second))
 		return true, r, nil
 	})
-	return New(api, ""), api
+	return New(api, "", nil), api
 }
 
 func TestAccountLifecycle(t *testing.T) {

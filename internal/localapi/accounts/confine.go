@@ -159,7 +159,8 @@ func (m *Manager) checkWorkloads(ctx context.Context, ns *corev1.Namespace) erro
 		list func() (runtime.Object, error)
 	}
 	var sources []source
-	if !podsecurity.IsLimited(ns) && cmp.Or(api.Level(m.defaultLevel), api.LevelPrivileged) == api.LevelPrivileged {
+	admitsAll := !podsecurity.IsLimited(ns) && cmp.Or(api.Level(m.defaultLevel), api.LevelPrivileged) == api.LevelPrivileged
+	if admitsAll {
 		sources = []source{
 			{"Deployment", func() (runtime.Object, error) { return apps.Deployments(ns.Name).List(ctx, all) }},
 			{"StatefulSet", func() (runtime.Object, error) { return apps.StatefulSets(ns.Name).List(ctx, all) }},
@@ -188,6 +189,23 @@ func (m *Manager) checkWorkloads(ctx context.Context, ns *corev1.Namespace) erro
 		})
 		if err != nil {
 			return err
+		}
+	}
+	if admitsAll && m.privileged != nil {
+		return m.checkApplications(ctx, ns.Name)
+	}
+	return nil
+}
+
+// checkApplications returns a [RootError] if a label would keep an application in a namespace from starting again.
+func (m *Manager) checkApplications(ctx context.Context, namespace string) error {
+	workloads, err := m.privileged(ctx)
+	if err != nil {
+		return fmt.Errorf("list the workloads of the applications: %w", err)
+	}
+	for _, w := range workloads {
+		if w.Namespace == namespace {
+			return rootErrorf("%s %s/%s violates PodSecurity %q when its application runs", w.Kind, namespace, w.Name, api.LevelBaseline)
 		}
 	}
 	return nil

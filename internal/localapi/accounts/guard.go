@@ -43,7 +43,7 @@ func NewGuard(defaultLevel string, log *slog.Logger) *Guard {
 func (g *Guard) Problems() []health.Problem { return slices.Clone(*g.problems.Load()) }
 
 // Run confines the accounts until ctx is done. The informers of RBAC, namespaces and service accounts must be running.
-func (g *Guard) Run(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory) {
+func (g *Guard) Run(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory, privileged PrivilegedWorkloads) {
 	recheck := notify.NewSignal()
 	timer := time.AfterFunc(recheckInterval, recheck.Notify)
 	defer timer.Stop()
@@ -61,7 +61,7 @@ func (g *Guard) Run(ctx context.Context, client kubernetes.Interface, f informer
 			if err != nil {
 				return err
 			}
-			problems, err := New(client, g.defaultLevel).confineAll(ctx, all)
+			problems, err := New(client, g.defaultLevel, privileged).confineAll(ctx, all)
 			if len(problems) > 0 {
 				timer.Reset(recheckInterval)
 			}

@@ -50,6 +50,8 @@ type Application struct {
 
 	Workloads []health.Object `json:"workloads,omitempty"`
 	Services  []health.Object `json:"services,omitempty"`
+	// Privileged are those of Workloads whose pods the Pod Security level "baseline" would reject, apart from Jobs.
+	Privileged []health.Object `json:"privileged,omitempty"`
 	// Hosts are the host names of the application's Ingresses and routes.
 	Hosts []string `json:"hosts,omitempty"`
 	// Claims are the claims that the application defines or mounts, as NAMESPACE/NAME.
@@ -77,6 +79,14 @@ type OutdatedConfig struct {
 	Objects []string
 	// Containers are IDs as in the status of a pod.
 	Containers []string
+}
+
+// PrivilegedWorkloads returns [Application.Privileged] of all applications.
+func PrivilegedWorkloads(apps []Application) (workloads []health.Object) {
+	for _, app := range apps {
+		workloads = append(workloads, app.Privileged...)
+	}
+	return workloads
 }
 
 // ImagesInUse returns the images of each application's applied revision, and of its last good revision.
