@@ -100,6 +100,18 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 	n.awaitEnd(health.VolumeDiskMissing, "")
 	n.holdfast("backup", "--now")
 
+	t.Log("a subPath counts too, but not if it is a symlink or a file")
+	site := srv + "/site"
+	n.mustShell("mkdir -p " + site + "/{db,v1,v2}; cd " + site + "; ln -s v1 current; touch conf")
+	n.write("site.yaml", server("site", "volumeMounts: [{name: v, mountPath: /db, subPath: db}, {name: v, mountPath: /current, subPath: current}, "+
+		"{name: v, mountPath: /conf, subPath: conf}],", "volumes: [{name: v, hostPath: {path: "+site+"}}]"))
+	n.holdfast("wait", "site")
+	n.mustShell("cd " + site + "; ln -sfn v2 current; mv conf conf~; touch conf")
+	n.holdfast("backup", "--now")
+	n.mustShell("cd " + site + "; mv db db.old; cp -a db.old db")
+	n.fails("holdfast backup --now", site+" was moved or replaced")
+	n.holdfast("stop", "site")
+
 	disktest.Unmount(t, library+"/disk")
 	n.fails("holdfast backup --now", "it lacks "+library+": "+library+" was moved or replaced")
 	mountDisk()

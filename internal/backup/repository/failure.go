@@ -24,6 +24,10 @@ var (
 
 // FailureOf returns an error of a scheduled backup with its remedy, if one is known.
 func FailureOf(err error, in *instance.Instance) offsite.Failure {
+	if other, ok := errors.AsType[*claimdata.OtherDirectoryError](err); ok {
+		return offsite.Failure{Message: other.Message, Hint: other.Hint}
+	}
+
 	f := offsite.Failure{Message: strings.ReplaceAll(err.Error(), "\n", "; ")}
 	backUp := in.Holdfast("backup").Flag("--now")
 	switch {

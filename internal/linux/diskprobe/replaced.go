@@ -1,6 +1,7 @@
 package diskprobe
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -29,7 +30,7 @@ type VolumeMount struct {
 }
 
 // A Backing is the mounts that a directory and its subdirectories are on now. It comes from the mount table alone,
-// so a filesystem that hangs blocks none of its methods.
+// and its methods touch no share, so a server that hangs blocks none of them.
 type Backing struct {
 	dir string
 	// mounts begins with the mount of the directory itself.
@@ -121,7 +122,11 @@ func (b Backing) Compare(c Container, v VolumeMount) Access {
 	switch {
 	case isDeleted && used.isShare() && b.hasFilesystemOf(used):
 		return UsesSame
-	case b.shows(used, v.Point, v.SubPath == "") && (!isDeleted || v.SubPath != ""): // An editor deletes a file to save it.
+	case isDeleted && !used.isShare() && c.hasOtherThanDirectory(v.Point): // An editor deletes a file to save it, and a server its socket.
+		return UsesSame
+	case !used.readOnly && b.hasReplacedSubPath(c, used, v):
+		return WritesOther
+	case b.shows(used, v.Point, v.SubPath == "") && (!isDeleted || v.SubPath != ""):
 		return UsesSame
 	case !used.readOnly:
 		return WritesOther
@@ -130,6 +135,24 @@ func (b Backing) Compare(c Container, v VolumeMount) Access {
 	default:
 		return ReadsOther
 	}
+}
+
+// hasReplacedSubPath reports whether the directory that a container has as a subPath has been moved within its volume,
+// or deleted. It cannot tell if the subPath leads through a symlink, to another mount or to a share.
+func (b Backing) hasReplacedSubPath(c Container, used *mount, v VolumeMount) bool {
+	if v.SubPath == "" || v.IsPrefix || len(b.mounts) == 0 || b.mounts[0].superblock != used.superblock || used.isShare() {
+		return false
+	}
+	isInPlace := strings.EqualFold(used.root, path.Join(b.mounts[0].directoryAt(b.dir), v.SubPath))
+	if isInPlace || c.hasOtherThanDirectory(v.Point) {
+		return false
+	}
+	dir, err := openBelow(b.dir, v.SubPath, unix.RESOLVE_BENEATH|unix.RESOLVE_NO_XDEV)
+	if err != nil {
+		return errors.Is(err, unix.ENOENT)
+	}
+	defer dir.Close()
+	return true
 }
 
 // CompareInside is Compare for a container that has mounted a directory above b. relative leads from that mount to b.
@@ -210,20 +233,41 @@ func (c Container) HasID(id string) bool {
 	return id != "" && (strings.Contains(c.cgroups, id+"\n") || strings.Contains(c.cgroups, id+".scope\n"))
 }
 
-// hasFiles reports whether a directory of the container exists and has entries. It follows none of the container's symlinks.
-func (c Container) hasFiles(dir string) bool {
-	root, err := os.OpenFile("/proc/"+c.PID+"/root", unix.O_PATH|unix.O_DIRECTORY, 0)
-	if err != nil {
-		return false // The container has exited.
-	}
-	defer root.Close()
-	how := unix.OpenHow{Flags: unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_SYMLINKS}
-	fd, err := unix.Openat2(int(root.Fd()), dir, &how)
+// hasFiles reports whether a directory of the container exists and has entries.
+func (c Container) hasFiles(name string) bool {
+	dir, err := openBelow("/proc/"+c.PID+"/root", name, unix.RESOLVE_IN_ROOT)
 	if err != nil {
 		return false
 	}
-	opened := os.NewFile(uintptr(fd), dir)
-	defer opened.Close()
-	names, _ := opened.Readdirnames(1) // The error of an empty directory is io.EOF.
+	defer dir.Close()
+	names, _ := dir.Readdirnames(1) // The error of an empty directory is io.EOF.
 	return len(names) > 0
+}
+
+// hasOtherThanDirectory reports whether a path of the container is known to be a file, a socket or the like.
+func (c Container) hasOtherThanDirectory(name string) bool {
+	dir, err := openBelow("/proc/"+c.PID+"/root", name, unix.RESOLVE_IN_ROOT)
+	if err != nil {
+		return errors.Is(err, unix.ENOTDIR)
+	}
+	defer dir.Close()
+	return false
+}
+
+// errNoRoot is returned by openBelow if it cannot open its first argument, as for a container that has exited.
+var errNoRoot = errors.New("cannot open the top directory")
+
+// openBelow opens a directory below root, with further flags of openat2(2). It follows no symlink there.
+func openBelow(root, name string, resolve uint64) (*os.File, error) {
+	top, err := os.OpenFile(root, unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, errNoRoot
+	}
+	defer top.Close()
+	how := unix.OpenHow{Flags: unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: resolve | unix.RESOLVE_NO_SYMLINKS}
+	fd, err := unix.Openat2(int(top.Fd()), name, &how)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), name), nil
 }

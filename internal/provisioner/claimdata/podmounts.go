@@ -2,7 +2,6 @@ package claimdata
 
 import (
 	"cmp"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
@@ -61,7 +61,15 @@ func volumeMount(id string, m corev1.VolumeMount, all []corev1.VolumeMount) disk
 	return v
 }
 
-// checkWriters returns an error if a container writes the data of a volume to another directory than dir, which
+// An OtherDirectoryError says that pods write a volume's data to another directory than a backup would read.
+type OtherDirectoryError struct {
+	Message string
+	Hint    shellword.Remedy
+}
+
+func (e *OtherDirectoryError) Error() string { return e.Message + ": " + string(e.Hint) }
+
+// checkWriters returns an [OtherDirectoryError] if a container writes the data of a volume to another directory than dir, which
 // a backup would read.
 func (s *Session) checkWriters(v *Volume, dir string) error {
 	backing, err := s.inventory.BackingOf(dir)
@@ -114,7 +122,7 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 	}
 
 	if pods := s.ownPods(writers); pods != "" {
-		return fmt.Errorf("%s: %s", otherDirectory(v.Path, pods), otherDirectoryHint)
+		return &OtherDirectoryError{otherDirectory(v.Path, pods), otherDirectoryHint}
 	}
 	return nil
 }
