@@ -21,6 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -33,7 +34,7 @@ type Host interface {
 	MountPoint(path string) (point string, isDisk bool)
 	// IsOwn reports whether the node itself manages a directory, so that it is not the data of a pod that mounts it.
 	IsOwn(dir string) bool
-	// HasBackup reports whether an earlier backup has a directory.
+	// HasBackup reports whether an earlier backup has data of a directory.
 	HasBackup(dir string) bool
 }
 
@@ -62,6 +63,10 @@ type Target struct {
 	user  *User
 	isNew bool
 }
+
+// IsNew reports whether the target is a host directory about which the operator has made no choice, and of which no
+// backup has any data.
+func (t Target) IsNew() bool { return t.isNew }
 
 // IsExcluded reports whether the operator has excluded the whole volume.
 func (t Target) IsExcluded() bool { return t.Mode == wellknown.BackupExclude }
@@ -146,7 +151,11 @@ func (n Node) claims(volumes []*claimdata.Volume) (targets []Target) {
 func (n Node) chosenDirectories() (targets []Target) {
 	requests := map[string][]hostvolume.Volume{}
 	for _, dir := range n.HostPaths {
-		requests[dir] = []hostvolume.Volume{{Path: dir, Mode: wellknown.BackupLive}}
+		mode := wellknown.BackupLive
+		if n.hasFileVolume(dir) { // It may be a database, and is no target of its own.
+			mode = wellknown.BackupConsistent
+		}
+		requests[dir] = []hostvolume.Volume{{Path: dir, Mode: mode}}
 	}
 	for _, v := range n.Usage.Volumes {
 		if v.Mode != "" && !v.IsNFS() && (v.Mode == wellknown.BackupExclude || !n.isFile(v.Path)) {
@@ -188,6 +197,13 @@ func (n Node) otherDirectories(claims, chosen []Target) (targets []Target) {
 // needsBackup reports whether a path may have the data of a pod.
 func (n Node) needsBackup(path string) bool {
 	return pathclass.OnNode(path, n.RootDir).NeedsBackup() && !n.Host.IsOwn(path)
+}
+
+// hasFileVolume reports whether a pod has a single file in a directory as a volume that needs a backup.
+func (n Node) hasFileVolume(dir string) bool {
+	return slices.ContainsFunc(n.Usage.Volumes, func(v hostvolume.Volume) bool {
+		return v.Mode != wellknown.BackupExclude && !v.IsNFS() && fspath.Within(v.Path, dir) && n.isFile(v.Path)
+	})
 }
 
 func (n Node) isFile(path string) bool {

@@ -98,7 +98,7 @@ func (n Node) gaps(targets []Target) (gaps []Gap, needless []string) {
 		case (annotated.Has(v.Path) || n.needsBackup(v.Path)) && n.isFile(v.Path):
 			gaps = append(gaps, Gap{
 				Path: v.Path, Kind: File, Reason: "this hostPath volume is a single file, and backups include only directories",
-				Hint: "add its directory to backups.hostPaths; or mount it with readOnly, if the pod only reads it; or, " + exclude,
+				Hint: "mount it with readOnly, if the pod only reads it; otherwise mount its directory instead, which a database also needs for its journal; or, " + exclude,
 			})
 		default:
 			needless = append(needless, v.Path)

@@ -71,6 +71,8 @@ type Part struct {
 	FullRead int64 `json:"fullRead,omitempty"`
 	// Waiting is since when states have been stored without a new attempt at the part, or zero.
 	Waiting time.Time `json:"waiting,omitzero"`
+	// New is set for a host directory that has been empty in all its backups. It may still become too large.
+	New bool `json:"new,omitempty"`
 	// Gap is set for a path that backups omit until the operator makes a choice. Failure then describes that choice.
 	Gap coverage.GapKind `json:"gap,omitempty"`
 }

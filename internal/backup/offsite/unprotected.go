@@ -40,19 +40,21 @@ func RecordCopies(in *instance.Instance, volumes []*claimdata.Volume, now time.T
 		return
 	}
 	copies := LoadCopies(in)
-	// A host directory stays on record, because it stays included once it has a backup.
+	// A host directory stays on record, because it stays included once a backup has its data.
 	maps.DeleteFunc(copies, func(key string, at time.Time) bool { return !filepath.IsAbs(key) && now.Sub(at).Abs() > Week })
 	for _, v := range volumes {
-		copies[cmp.Or(string(v.ClaimUID), v.Claim)] = now
+		if !filepath.IsAbs(v.Claim) || v.Length > 0 {
+			copies[cmp.Or(string(v.ClaimUID), v.Claim)] = now
+		}
 	}
 	_ = save(copiesFile(in), copies)
 }
 
-// BackedUpDirectories returns the host directories that a backup file or the last run to a repository has.
+// BackedUpDirectories returns the host directories of which a backup file or the last run to a repository has data.
 func BackedUpDirectories(in *instance.Instance, repository string) sets.Set[string] {
 	dirs := sets.KeySet(LoadCopies(in))
 	for _, p := range LoadStatus(in, repository).Parts {
-		if !p.Time.IsZero() {
+		if !p.Time.IsZero() && !p.New {
 			dirs.Insert(p.Name)
 		}
 	}

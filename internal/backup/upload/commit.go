@@ -213,6 +213,7 @@ func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 	}
 	status, o := c.statusOf(t.Claim, string(t.ClaimUID))
 	status.Mode = t.Mode
+	status.New = t.IsNew() && (o == nil || o.ResticSnapshot == "" || o.Volume.Length == 0)
 	if status.Gap != "" {
 		status.Mode = offsite.ModeNone
 	}

@@ -166,6 +166,31 @@ func TestMediaLibraryWaitsForAChoice(t *testing.T) {
 	h.wantOmissions(config)
 }
 
+func TestLibraryThatIsFilledLaterWaitsToo(t *testing.T) {
+	h := newHost(t)
+	films := h.addTemplate("films", "")
+	testkit.Must(t, os.RemoveAll(films))
+	testkit.Must(t, os.MkdirAll(films+"/new", 0o755))
+	for range 2 {
+		h.backUp()
+		h.wantOmissions()
+	}
+
+	testkit.WriteFile(t, films+"/new/film", "")
+	testkit.Must(t, os.Truncate(films+"/new/film", coverage.MaxUnaskedBytes+1))
+	for range 2 {
+		h.backUp()
+		h.wantOmissions(films)
+	}
+
+	testkit.Must(t, os.Truncate(films+"/new/film", 1))
+	h.backUp()
+	h.wantOmissions()
+	if h.part(films).New {
+		t.Error("a directory whose data has a backup is still subject to the limit")
+	}
+}
+
 func TestCSIClaimMustBeExcluded(t *testing.T) {
 	h := newHost(t)
 	driver := h.addTemplate("driver", "")

@@ -158,10 +158,11 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 
 // coverageOf returns what a run to a repository with that content covers.
 func (u *job) coverageOf(objects claimdata.Objects, usage coverage.HostUsage, content *catalog.Catalog) coverage.Coverage {
-	copies := offsite.LoadCopies(u.Node)
+	copies, parts := offsite.LoadCopies(u.Node), offsite.LoadStatus(u.Node, u.Settings.Backups.Repository).Parts
 	return u.CoverageOf(objects, usage, func(dir string) bool {
 		_, _, isInRepository := content.LastWith(u.Node.ID, dir, "")
-		return isInRepository || !copies[dir].IsZero()
+		wasEmpty := slices.ContainsFunc(parts, func(p offsite.Part) bool { return p.Name == dir && p.New })
+		return (isInRepository && !wasEmpty) || !copies[dir].IsZero()
 	})
 }
 
