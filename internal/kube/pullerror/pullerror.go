@@ -64,6 +64,25 @@ func CredentialsNote(message, origin string) string {
 	return " (access was denied to the credentials from " + origin + ")"
 }
 
+// AnonymousMirrorHint is the remedy for a mirror that has denied access, and was sent no credentials.
+const AnonymousMirrorHint = "list it under images.credentials, or set images.forwardCredentials to send it the registry's"
+
+// anonymousMirrorNote matches the result of AnonymousMirrorNote.
+var anonymousMirrorNote = regexp.MustCompile(` \(the mirror (\S+) has no credentials: `)
+
+// AnonymousMirrorNote returns the text to append to the error of a pull that such a mirror has denied.
+func AnonymousMirrorNote(host string) string {
+	return " (the mirror " + host + " has no credentials: " + AnonymousMirrorHint + ")"
+}
+
+// AnonymousMirror returns the host of an [AnonymousMirrorNote] in a message, or "".
+func AnonymousMirror(message string) string {
+	if match := anonymousMirrorNote.FindStringSubmatch(message); match != nil {
+		return match[1]
+	}
+	return ""
+}
+
 // DeniedCredentials returns the origins that [WithCredentials] has added to a message.
 func DeniedCredentials(message string) (origins []string) {
 	for _, match := range credentialsNote.FindAllStringSubmatch(message, -1) {

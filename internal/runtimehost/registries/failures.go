@@ -83,7 +83,7 @@ func (f *endpointFailures) anonymousMirrorNote(attempts []*runtimeapi.AuthConfig
 		isForHost := func(auth *runtimeapi.AuthConfig) bool { return Endpoint{URL: auth.GetServerAddress()}.host() == host }
 		isMirror := !sameHost(host, reference.Domain(f.image))
 		if isMirror && pullerror.IsDenial(f.causes[host]) && !slices.ContainsFunc(attempts, isForHost) {
-			return " (the mirror " + host + " has no credentials: list it under images.credentials, or set images.forwardCredentials to send it the registry's)"
+			return pullerror.AnonymousMirrorNote(host)
 		}
 	}
 	return ""

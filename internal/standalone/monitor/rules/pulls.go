@@ -28,6 +28,9 @@ func pullFailure(w *v1.ContainerStateWaiting) (cause string, hint shellword.Reme
 		return "invalid name", "correct the image's name, which must be in lower case"
 	}
 
+	if mirror := pullerror.AnonymousMirror(w.Message); mirror != "" {
+		return "the mirror " + mirror + " has no credentials", pullerror.AnonymousMirrorHint
+	}
 	if origins := pullerror.DeniedCredentials(w.Message); len(origins) > 0 {
 		return "access denied to the credentials from " + strings.Join(origins, " and "), "check the image's name, and renew those credentials if they have expired"
 	}

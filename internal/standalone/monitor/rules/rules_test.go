@@ -233,9 +233,10 @@ func TestPullFailureNamesItsCauseFirst(t *testing.T) {
 		prefix + `failed to do request: Head "https://reg.example/v2/app/manifests/1": dial tcp 192.0.2.1:443: connect: connection refused`: "connection refused",
 		prefix + `failed to do request: Head "https://reg.example/v2/": dial tcp: lookup reg.example on 192.0.2.53:53: no such host`:        "the registry's name does not resolve",
 		prefix + `pull access denied, repository does not exist or may require authorization`:                                               "access denied",
-		prefix + `reg.example/app:1: not found`:                                                 "the registry has no such name or tag",
-		prefix + `401 Unauthorized (access was denied to the credentials from Secret ns/login)`: "access denied to the credentials from Secret ns/login",
-		prefix + `something new`:                                                                "something new",
+		prefix + `reg.example/app:1: not found`: "the registry has no such name or tag",
+		prefix + `401 Unauthorized (the mirror m:5000 has no credentials: list it) (access was denied to the credentials from Secret ns/login)`: "the mirror m:5000 has no credentials",
+		prefix + `401 Unauthorized (access was denied to the credentials from Secret ns/login)`:                                                 "access denied to the credentials from Secret ns/login",
+		prefix + `something new`: "something new",
 	} {
 		status := container(fmt.Sprintf("state: {waiting: {reason: ImagePullBackOff, message: %q}}", message))
 		problems := expect(t, input(t, pod("p", "", status)), "error ImagePullFailed Pod ns/p: "+want+": cannot pull image reg.example/app:1")
