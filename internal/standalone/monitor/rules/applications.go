@@ -31,7 +31,7 @@ func (e *evaluation) withFailedApplications(problems []health.Problem) []health.
 			// The cause may be on the host, such as an absent disk: a new agent knows the verdict before the pods' problems.
 			problems = append(problems, health.Problem{
 				Code: health.RolloutFailed, Severity: health.Error, Object: self, Message: app.Message,
-				Hint: "correct that cause, on the host or in the application's files; the node keeps trying, and has no good revision to return to",
+				Hint: "correct that cause, on the host or in the application's files; the node has no good revision to return to",
 			})
 		}
 	}
