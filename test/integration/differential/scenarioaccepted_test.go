@@ -187,6 +187,15 @@ var accepted = []acceptedDifference{
 		implies: `^GROUP\.((imageID|user)\S*: .*, upstream (<nil>)?$|ready: Holdfast has false)`,
 	},
 	{
+		reason: "upstream can collect the last run of a sidecar that waits for such an init container",
+		line:   re(`^(status\.initContainerStatuses\[side\]\.state)\.waiting\.reason: Holdfast has <nil>, upstream PodInitializing$`), story: re(cannotStart),
+		implies: `^GROUP\.terminated\..*, upstream <nil>$`,
+	},
+	{
+		reason: "upstream can name the earlier image of a deleted pod whose image has changed",
+		line:   re(`^status\.containerStatuses\[main\]\.image: Holdfast has \S+:2, upstream \S+:1$`), story: re(`(?s)step: patch [^\n]*workload:2.*step: delete`),
+	},
+	{
 		reason: "after its own restart, upstream has forgotten the mounts of a static pod, and the runs that the runtime no longer has",
 		line:   re(`(?s)^status\.\w+Statuses\[\w+\]\.(volumeMounts|lastState).*, upstream <nil>$`), story: re(`(?s)\nstatic\n.*` + anyOutage),
 	},

@@ -94,7 +94,8 @@ func disruptions(chosen []string) [][]variant {
 	}
 	outages := []step{restart, switchKubelet}
 	// In a new sandbox, upstream starts a container again that its own policy has ended, and the API rejects each status.
-	if !has("rules") || !has("second container") {
+	// It gives a pod with the policy Never no new sandbox, and then waits for ever for a container that a rule restarts.
+	if !has("rules") || !has("second container", "policy") {
 		all = append(all, eachStep("", reboot, reboot, reboot, switchKubelet.then(reboot)))
 		outages = append(outages, reboot)
 	}
