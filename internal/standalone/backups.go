@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/cachedlist"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -74,8 +73,7 @@ func (n *node) storedData(ctx context.Context, in rules.Input) offsite.Data {
 	})
 	hasOwnData := func(dir string) bool {
 		isOfClaim := func(pv *corev1.PersistentVolume) bool {
-			path := localpv.Path(pv)
-			return path != "" && pv.Spec.ClaimRef != nil && strings.HasPrefix(dir+"/", filepath.Clean(path)+"/")
+			return pv.Spec.ClaimRef != nil && fspath.Within(dir, localpv.Path(pv))
 		}
 		access := nodeaccess.Access{Node: n.in, Settings: n.cfg, Gate: n.storage.gate}
 		return !access.IsOwnDirectory(dir) && !slices.ContainsFunc(volumes(), isOfClaim) && n.storage.gate.Host().HasFiles(dir)

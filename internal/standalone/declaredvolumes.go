@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
@@ -12,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -45,7 +45,7 @@ func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health
 	}
 
 	dir := volume.ContainerPath
-	contains := func(parent string) bool { return strings.HasPrefix(dir+"/", parent+"/") }
+	contains := func(parent string) bool { return fspath.Within(dir, parent) }
 	disposable := []string{"/run", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp"}
 	if !volume.Written || volume.Bytes < notableData || pod.Spec.RestartPolicy != v1.RestartPolicyAlways || slices.ContainsFunc(disposable, contains) {
 		return health.Problem{}, false

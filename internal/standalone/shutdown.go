@@ -6,10 +6,10 @@ import (
 	"os"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/shutdownunit"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // ShutdownCommand is the hidden command that stops the pods when the host shuts down. The unit of one
@@ -37,7 +37,7 @@ func (e *environment) prepareShutdown(ctx context.Context) error {
 		Command:     command,
 		Check:       slices.Concat(command, []string{"--check"}),
 		Timeout:     timeout,
-		OwnDir:      instance.RealPath(e.in.Root),
+		OwnDir:      fspath.Real(e.in.Root),
 	}
 	if dir := os.Getenv("HOLDFAST_RUNTIME_DIR"); dir != "" {
 		unit.Environment = []string{"HOLDFAST_RUNTIME_DIR=" + dir}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // AllowEmptyFile is the name of a marker file. In one of the configured directories, it confirms that a
@@ -146,12 +147,6 @@ func (c Checkout) checkPaths() []manifest.Problem {
 	return problems
 }
 
-// relativeTo returns path relative to dir, and whether it is dir or inside it.
-func relativeTo(dir, path string) (string, bool) {
-	rest, err := filepath.Rel(dir, path)
-	return rest, err == nil && filepath.IsLocal(rest)
-}
-
 // allowsEmpty reports whether one of the paths has the file AllowEmptyFile.
 func (c Checkout) allowsEmpty() bool {
 	return slices.ContainsFunc(c.Paths, func(path string) bool {
@@ -202,12 +197,12 @@ func (in *confinedInputs) allows(path string) bool {
 }
 
 func (c Checkout) checkInput(path string) error {
-	name, isInside := relativeTo(c.Dir, path)
+	name, isInside := fspath.Rel(path, c.Dir)
 	if !isInside {
 		return errors.New("it refers to a path outside the repository")
 	}
 	for omitted, reason := range c.Omitted {
-		if _, ok := relativeTo(omitted, name); ok {
+		if fspath.Within(name, omitted) {
 			return fmt.Errorf("%s: %s", omitted, reason)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
@@ -151,10 +152,10 @@ func (i Index) HostDirectories() (dirs []*claimdata.Volume) {
 // Enclosing returns the innermost host directory of the backup that has the files of a path, or "".
 func (i Index) Enclosing(path string) (dir string) {
 	for _, v := range i.HostDirectories() {
-		if !isWithin(path, v.Claim) || len(v.Claim) < len(dir) {
+		if !fspath.Within(path, v.Claim) || len(v.Claim) < len(dir) {
 			continue
 		}
-		omits := func(relative string) bool { return isWithin(path, filepath.Join(v.Claim, relative)) }
+		omits := func(relative string) bool { return fspath.Within(path, filepath.Join(v.Claim, relative)) }
 		if !slices.ContainsFunc(coverage.Uncovered(v, i.Omitted), omits) {
 			dir = v.Claim
 		}
@@ -218,6 +219,3 @@ func needOf(v *claimdata.Volume) claimdata.Usage {
 func (i Index) Target(v *claimdata.Volume) claimdata.Target {
 	return claimdata.Target{Volume: v, Need: needOf(v), Excluded: coverage.Uncovered(v, i.Omitted)}
 }
-
-// isWithin reports whether path is dir or is below it.
-func isWithin(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -51,7 +52,7 @@ func List(ctx context.Context, source Source, dir string, visit func(File) error
 	found := false
 	err := source.scan(ctx, func(_ *Reader, h *tar.Header) error {
 		name := cleanName(h.Name)
-		isInDir := dir == "" || name == dir || strings.HasPrefix(name, dir+"/")
+		isInDir := dir == "" || fspath.Within(name, dir)
 		if !isInDir {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -43,7 +44,7 @@ var datedPattern = regexp.MustCompile(`-\d{8}T\d{6}Z$`)
 // BackupsBeside returns the path of a backup, and the paths of the temporary files and other backups that
 // Holdfast has named in its directory.
 func BackupsBeside(path string) []string {
-	path = instance.RealPath(path)
+	path = fspath.Real(path)
 	dir := filepath.Dir(path)
 	ownStem, _ := splitExtension(filepath.Base(path))
 	ownStem = datedPattern.ReplaceAllString(ownStem, "")

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -75,7 +75,7 @@ func (b *creation) surveyTarget(ctx context.Context, session *claimdata.Session,
 		return t.Omissions(), false
 	}
 	for _, name := range b.Claims.Except {
-		if relative, ok := strings.CutPrefix(name, t.Claim+"/"); ok && filepath.IsAbs(name) {
+		if relative, ok := fspath.Rel(name, t.Claim); ok && relative != "." && filepath.IsAbs(name) {
 			t.Omit(append(slices.Clone(t.Uncovered), relative))
 		}
 	}

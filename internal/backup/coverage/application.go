@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -47,7 +48,7 @@ func OfApplication(app control.Application, all []control.Application) Applicati
 	foreign := sets.New[string]()
 	for _, other := range others {
 		for _, v := range other.HostVolumes {
-			isInside := slices.ContainsFunc(own.UnsortedList(), func(dir string) bool { return within(v.Path, dir) })
+			isInside := slices.ContainsFunc(own.UnsortedList(), func(dir string) bool { return fspath.Within(v.Path, dir) })
 			if isInside && !own.Has(v.Path) && writes(other, v) {
 				foreign.Insert(v.Path)
 			}
@@ -63,7 +64,7 @@ func uses(app control.Application, dir string) bool {
 		if v.Path == dir {
 			return isRequest(v) || writes(app, v)
 		}
-		return within(dir, v.Path) && writes(app, v) && v.Mode != wellknown.BackupExclude
+		return fspath.Within(dir, v.Path) && writes(app, v) && v.Mode != wellknown.BackupExclude
 	})
 }
 

@@ -117,7 +117,7 @@ func Survey(n Node) Coverage {
 // pathsInside returns the paths of the targets below dir, relative to dir.
 func pathsInside(dir string, targets []Target) (paths []string) {
 	for _, t := range targets {
-		if relative, ok := strings.CutPrefix(filepath.Clean(t.Path), dir+"/"); ok && t.Kind != claimdata.Directory {
+		if relative, ok := fspath.Rel(t.Path, dir); ok && relative != "." && t.Kind != claimdata.Directory {
 			paths = append(paths, relative)
 		}
 	}
@@ -248,7 +248,7 @@ func (n Node) accountsFor(targets []Target, path string) bool {
 		if path == filepath.Clean(t.Path) {
 			return true
 		}
-		if !within(path, t.Path) || t.IsExcluded() || t.excludes(path) {
+		if !fspath.Within(path, t.Path) || t.IsExcluded() || t.excludes(path) {
 			return false
 		}
 		inner, _ := n.Host.MountPoint(path)
@@ -258,9 +258,5 @@ func (n Node) accountsFor(targets []Target, path string) bool {
 }
 
 func (t Target) excludes(path string) bool {
-	return slices.ContainsFunc(t.Excluded, func(relative string) bool { return within(path, filepath.Join(t.Path, relative)) })
-}
-
-func within(path, dir string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+	return slices.ContainsFunc(t.Excluded, func(relative string) bool { return fspath.Within(path, filepath.Join(t.Path, relative)) })
 }

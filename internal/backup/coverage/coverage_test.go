@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -82,7 +83,7 @@ func (fakeHost) HasBackup(dir string) bool { return strings.HasSuffix(dir, "save
 
 func (fakeHost) MountPoint(path string) (string, bool) {
 	for _, point := range []string{"/srv/disk", "/srv/tmp"} {
-		if within(path, point) {
+		if fspath.Within(path, point) {
 			return point, point == "/srv/disk"
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -23,7 +24,7 @@ func uncoveredByOmissions(v *claimdata.Volume, omitted []claimdata.Omission) (pa
 		case isExcluded && o.Path == "":
 			path = o.Claim // It may be a host directory inside the volume.
 		}
-		if relative, ok := strings.CutPrefix(path, filepath.Clean(v.Path)+"/"); ok {
+		if relative, ok := fspath.Rel(path, v.Path); ok && relative != "." {
 			paths = append(paths, relative)
 		}
 	}

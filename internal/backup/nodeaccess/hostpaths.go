@@ -8,12 +8,12 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -178,7 +178,7 @@ func (a Access) CoverageOf(objects claimdata.Objects, usage coverage.HostUsage, 
 // IsOwnDirectory reports whether a path is in the node's manifest directory or among its backups, or is a pool.
 func (a Access) IsOwnDirectory(path string) bool {
 	dirs := []string{a.Settings.ManifestDir, a.Settings.Backups.Dir(), a.Settings.Snapshots.Path(a.Node)}
-	return a.Gate.IsPool(path) || slices.ContainsFunc(dirs, func(dir string) bool { return dir != "" && strings.HasPrefix(path+"/", dir+"/") })
+	return a.Gate.IsPool(path) || slices.ContainsFunc(dirs, func(dir string) bool { return fspath.Within(path, dir) })
 }
 
 // A host implements [coverage.Host].

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -118,7 +119,7 @@ func (s *State) Omit(path, reason string) {
 // addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the
 // directory's consumers do.
 func (s *State) addDir(dir, name string, options Options) error {
-	dir = instance.RealPath(dir) // the walk would not follow a link
+	dir = fspath.Real(dir) // the walk would not follow a link
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil

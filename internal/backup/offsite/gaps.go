@@ -3,11 +3,11 @@ package offsite
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -60,6 +60,6 @@ func (r Requests) settle(gap Part, parts []Part) bool {
 		}
 		// A directory that the last backup has read does not cover the gap, which is on another filesystem or excluded.
 		wasRead := slices.ContainsFunc(parts, func(p Part) bool { return p.Name == dir && !p.isGap() && p.Mode != wellknown.BackupExclude })
-		return gap.Gap != coverage.Disk && !wasRead && strings.HasPrefix(gap.Name, dir+"/")
+		return gap.Gap != coverage.Disk && !wasRead && fspath.Below(gap.Name, dir)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
@@ -48,7 +49,7 @@ func Files(cfg nodeconfig.Config) (files []Item) {
 				visit(fmt.Sprintf("%s[%d]", key, i), item)
 			}
 		case string:
-			contains := func(dir string) bool { return isWithin(value, filepath.Join(cfg.RootDir, dir)) }
+			contains := func(dir string) bool { return fspath.Within(value, filepath.Join(cfg.RootDir, dir)) }
 			if fileSetting.MatchString(key) && filepath.IsAbs(value) && !slices.ContainsFunc(instance.BackedUpDirs(), contains) {
 				files = append(files, Item{key, value})
 			}
@@ -63,6 +64,3 @@ func Files(cfg nodeconfig.Config) (files []Item) {
 }
 
 var fileSetting = regexp.MustCompile(`(File|Config)$`)
-
-// isWithin reports whether path is dir or is below it.
-func isWithin(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }

@@ -6,10 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -71,7 +71,7 @@ func (v *view) mirror(dir, root string) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
-		leadsToMount := strings.HasPrefix(v.at+"/", path+"/")
+		leadsToMount := fspath.Within(v.at, path)
 		switch {
 		case leadsToMount && e.IsDir() && path != v.at:
 			err = v.mirror(path, root)

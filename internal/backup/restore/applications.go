@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/readers"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -116,13 +117,13 @@ func (f filling) noteInnerVolumes(ctx context.Context, plan *claimdata.Plan, obj
 // innerVolumeNotes names the affected hostPath volumes inside dir. It omits those in a separate volume inside dir,
 // for which the plan has its own notes.
 func innerVolumeNotes(dir string, apps []control.Application, separate []*claimdata.Volume, affects func(string) bool) []string {
-	isInner := func(path string) bool { return strings.HasPrefix(path, dir+"/") }
+	isInner := func(path string) bool { return fspath.Below(path, dir) }
 	notes := sets.New[string]()
 	for _, app := range apps {
 		for _, v := range app.HostVolumes {
 			isSeparate := slices.ContainsFunc(separate, func(other *claimdata.Volume) bool {
 				path := filepath.Clean(other.Path)
-				return isInner(path) && isWithin(v.Path, path)
+				return isInner(path) && fspath.Within(v.Path, path)
 			})
 			if isInner(v.Path) && !isSeparate && affects(v.Path) {
 				notes.Insert(fmt.Sprintf("%s of application %s is inside it, and is replaced too; %s leaves it unchanged",

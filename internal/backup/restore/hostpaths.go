@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -76,7 +77,7 @@ func (r *restoration) excludedHostPaths() []string {
 func (r *restoration) occupiedHostPaths(ctx context.Context, session *claimdata.Session) (parts []archive.Part) {
 	for _, p := range r.hostPaths() {
 		_, err := r.planHostPath(ctx, session, p.Volume, claimdata.Reject)
-		isInside := slices.ContainsFunc(parts, func(outer archive.Part) bool { return isWithin(p.Name, outer.Name) })
+		isInside := slices.ContainsFunc(parts, func(outer archive.Part) bool { return fspath.Within(p.Name, outer.Name) })
 		if isInside || errors.Is(err, claimdata.ErrHasData) {
 			parts = append(parts, p)
 		}
@@ -183,6 +184,3 @@ func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Se
 	}
 	return plan.Apply(ctx, source)
 }
-
-// isWithin reports whether path is dir or is below it.
-func isWithin(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }

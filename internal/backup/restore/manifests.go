@@ -10,6 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -76,6 +77,6 @@ func (r *restoration) linkSurvivesRestore(link string) bool {
 		// a file in its place.
 		return !exists(r.stage.Path(strings.TrimPrefix(link, r.in.Root+"/")))
 	}
-	inside, isInside := strings.CutPrefix(target, instance.RealPath(r.in.ManifestDir())+"/")
-	return !isInside || exists(r.stage.Path(archive.ManifestsName, inside))
+	inside, isInside := fspath.Rel(target, fspath.Real(r.in.ManifestDir()))
+	return !isInside || inside == "." || exists(r.stage.Path(archive.ManifestsName, inside))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A NestedError says that a backup has a path, but only inside a host directory, which is restored as a whole.
@@ -62,7 +63,7 @@ func (r *remote) explainNested(ctx context.Context, nested *catalog.NestedError)
 // whyOmitted explains why the backup of a host directory does not cover a path inside that directory.
 func whyOmitted(index archive.Index, path string) string {
 	for _, o := range index.Omitted {
-		if dir := cmp.Or(o.Path, o.Claim); dir != "" && isWithin(path, dir) && index.Enclosing(dir) == "" {
+		if dir := cmp.Or(o.Path, o.Claim); fspath.Within(path, dir) && index.Enclosing(dir) == "" {
 			return "it omits " + o.String()
 		}
 	}

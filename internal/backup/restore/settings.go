@@ -9,6 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -194,7 +195,7 @@ func rebasePools(cfg nodeconfig.Config, from, to string) {
 
 // rebase moves path from the directory from to the directory to. A path outside from is unchanged.
 func rebase(path, from, to string) string {
-	if below, err := filepath.Rel(from, path); err == nil && filepath.IsLocal(below) {
+	if below, ok := fspath.Rel(path, from); ok {
 		return filepath.Join(to, below)
 	}
 	return path

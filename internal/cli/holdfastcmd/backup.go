@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
@@ -244,5 +245,5 @@ func backupFile(in *instance.Instance, args []string, volumes bool, now time.Tim
 		}
 	}
 	path, err = filepath.Abs(path)
-	return instance.RealPath(path), err
+	return fspath.Real(path), err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -255,7 +256,7 @@ func (f *restoreFlags) checkExclusion(name string, selected []string) error {
 	if slices.Contains(selected, name) {
 		return nil
 	}
-	isInside := slices.ContainsFunc(selected, func(dir string) bool { return strings.HasPrefix(name, dir+"/") })
+	isInside := slices.ContainsFunc(selected, func(dir string) bool { return fspath.Below(name, dir) })
 	if !isInside || f.undo { // An undo brings back all that the restore of a volume has replaced.
 		return fmt.Errorf("%s is not one of %s", name, strings.Join(selected, ", "))
 	}

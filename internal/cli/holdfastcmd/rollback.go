@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/objectname"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
@@ -134,8 +135,8 @@ func manifestName(dir, arg string) string {
 	if err != nil {
 		return arg
 	}
-	name, err := filepath.Rel(dir, path)
-	if err != nil || !filepath.IsLocal(name) {
+	name, ok := fspath.Rel(path, dir)
+	if !ok {
 		return arg
 	}
 	return name

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -81,7 +80,7 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 	// A leftover directory may have been given a new PersistentVolume manually.
 	for i, row := range rows {
 		isVolumeInside := func(r DiskRow) bool {
-			return r.PV != "" && r.PV != row.PV && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/")
+			return r.PV != "" && r.PV != row.PV && fspath.Within(r.Path, row.Path)
 		}
 		if j := slices.IndexFunc(volumes, isVolumeInside); j >= 0 && row.State == lifecycle.StateHeld {
 			rows[i].State = lifecycle.StateInUse

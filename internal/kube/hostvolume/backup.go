@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // List returns the volumes of a pod or a template that concern backups: those that it can write to, and those for
@@ -35,7 +36,7 @@ func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
 	for i, outer := range volumes {
 		var excluded []string
 		for _, inner := range volumes {
-			if relative, ok := strings.CutPrefix(inner.Path, outer.Path+"/"); ok && inner.Mode == wellknown.BackupExclude {
+			if relative, ok := fspath.Rel(inner.Path, outer.Path); ok && relative != "." && inner.Mode == wellknown.BackupExclude {
 				excluded = append(excluded, relative)
 			}
 		}

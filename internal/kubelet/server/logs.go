@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crilog"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // serveLogs handles /containerLogs. A followed log ends when its container exits.
@@ -51,8 +52,8 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { _ = dir.Close() }()
-	name, err := filepath.Rel(s.cfg.LogDir, container.LogPath)
-	if err != nil || !filepath.IsLocal(name) {
+	name, ok := fspath.Rel(container.LogPath, s.cfg.LogDir)
+	if !ok {
 		s.log.Warn("log file is outside the pod logs directory", "container", container.ID)
 		http.Error(w, fmt.Sprintf("container %q has no log file in the pod logs directory", target.container), http.StatusInternalServerError)
 		return

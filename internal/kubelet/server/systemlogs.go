@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // serveSystemLogs handles /logs, which serves the host's log directory. Symlinks cannot escape it.
@@ -75,6 +77,5 @@ func (l logFS) resolve(name string) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	target, err := filepath.Rel(dir, path)
-	return target, err == nil && filepath.IsLocal(target)
+	return fspath.Rel(path, dir)
 }

@@ -1,7 +1,7 @@
 // Package fspath compares and resolves the paths of files.
 //
 // The comparisons clean both paths, and follow no symlinks. A relative path is never within an absolute one, nor
-// the reverse. As in package filepath, the empty path means ".". The package has no state.
+// the reverse. The empty string is no path: it contains nothing, and is within nothing. The package has no state.
 package fspath
 
 import "path/filepath"
@@ -21,7 +21,7 @@ func Below(path, dir string) bool {
 // Rel returns path relative to dir, if it is within dir. For dir itself, that is ".".
 func Rel(path, dir string) (relative string, ok bool) {
 	relative, err := filepath.Rel(dir, path)
-	if err != nil || !filepath.IsLocal(relative) {
+	if path == "" || dir == "" || err != nil || !filepath.IsLocal(relative) {
 		return "", false
 	}
 	return relative, true

@@ -12,12 +12,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -89,10 +89,9 @@ func mountsBelow(dir string) ([]string, error) {
 }
 
 func pointsBelow(mounts []*mountinfo.Info, dir string) []string {
-	prefix := strings.TrimSuffix(dir, "/") + "/"
 	var points []string
 	for _, m := range mounts {
-		if strings.HasPrefix(m.Mountpoint, prefix) {
+		if fspath.Below(m.Mountpoint, dir) {
 			points = append(points, m.Mountpoint)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/coreos/go-systemd/v22/unit"
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
@@ -164,7 +165,7 @@ func enclosingUnit(cgroups string) string {
 func mountUnits(table []*mountinfo.Info, ownDir string) []string {
 	var units []string
 	for _, m := range table {
-		isOfNode := strings.HasPrefix(m.Mountpoint, ownDir+"/") || pathclass.Of(path.Dir(m.Mountpoint)) == pathclass.Node
+		isOfNode := fspath.Below(m.Mountpoint, ownDir) || pathclass.Of(path.Dir(m.Mountpoint)) == pathclass.Node
 		isBindMount := m.Root != "/" && m.FSType != "btrfs" // A subvolume looks like a bind mount.
 		isVirtual := slices.Contains([]string{"tmpfs", "overlay", "nsfs"}, m.FSType)
 		if isBindMount || isVirtual || isOfNode || pathclass.IsKernel(m.Mountpoint) {

@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 )
@@ -246,18 +247,7 @@ func (in *Instance) Gateway() netip.Addr { return in.Subnet.Masked().Addr().Next
 
 // KubeletDir returns the kubelet's directory. It has no symlinks, because the kubelet looks up its
 // volumes in the mount table.
-func (in *Instance) KubeletDir() string { return RealPath(in.Path("kubelet")) }
+func (in *Instance) KubeletDir() string { return fspath.Real(in.Path("kubelet")) }
 
 // PodsDir returns the directory in which the kubelet sets up the volumes of pods.
 func (in *Instance) PodsDir() string { return filepath.Join(in.KubeletDir(), "pods") }
-
-// RealPath resolves the symlinks in the part of an absolute path that exists.
-func RealPath(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(RealPath(parent), filepath.Base(path))
-	}
-	return path
-}

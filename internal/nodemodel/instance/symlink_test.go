@@ -4,10 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 func TestRootDirBehindSymlink(t *testing.T) {
-	dir := RealPath(t.TempDir())
+	dir := fspath.Real(t.TempDir())
 	target, link, registry := filepath.Join(dir, "target"), filepath.Join(dir, "link"), Registry(filepath.Join(dir, "registry"))
 	in := &Instance{Root: link, ID: "abc123"}
 	if err := os.Mkdir(target, 0o700); err != nil {

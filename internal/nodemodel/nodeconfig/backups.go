@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // Backups configures the scheduled backups to a restic repository.
@@ -127,8 +128,7 @@ func (c Config) checkBackups() error {
 		errs = append(errs, fielderror.Errorf("backups.repository", "%w", err))
 	}
 	for _, dir := range []string{c.RootDir, c.ManifestDir} {
-		below, err := filepath.Rel(dir, b.Dir())
-		if err == nil && filepath.IsLocal(below) {
+		if fspath.Within(b.Dir(), dir) {
 			errs = append(errs, fielderror.Errorf("backups.repository", "%q is inside %s: choose a directory on another disk", b.Dir(), dir))
 			break
 		}

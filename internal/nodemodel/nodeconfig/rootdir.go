@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -26,7 +27,7 @@ func (c Config) checkRootDir() error {
 		return isUnprintable || strings.ContainsRune(special, r)
 	}
 
-	for _, path := range []string{c.RootDir, instance.RealPath(c.RootDir)} {
+	for _, path := range []string{c.RootDir, fspath.Real(c.RootDir)} {
 		if i := strings.IndexFunc(path, isForbidden); i >= 0 {
 			r, _ := utf8.DecodeRuneInString(path[i:])
 			return fielderror.Clausef("rootDir", "%q: containers cannot be mounted from a path that contains %q: choose another with --root-dir", path, r)

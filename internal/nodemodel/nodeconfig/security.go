@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/localapi/auditlog"
 )
 
@@ -176,9 +177,8 @@ func (c Config) checkKeyFile() error {
 	if file == redactedPath { // The node would create this file.
 		return fielderror.Errorf("security.encryptionKeyFile", "%s; %s", redactedMessage, redactedHint)
 	}
-	within := func(dir string) bool { return strings.HasPrefix(file, dir+string(filepath.Separator)) }
-	isBelowRoot := within(c.RootDir) && filepath.Dir(file) != c.RootDir
-	if within(c.ManifestDir) || isBelowRoot {
+	isBelowRoot := fspath.Below(file, c.RootDir) && filepath.Dir(file) != c.RootDir
+	if fspath.Below(file, c.ManifestDir) || isBelowRoot {
 		return fielderror.Clausef("security.encryptionKeyFile", "%s is in a directory that the node manages: put it on another medium, or directly in %s", file, c.RootDir)
 	}
 	return nil
@@ -193,7 +193,7 @@ func (c Config) checkAgeKeyFile() error {
 		return nil
 	case !encrypts:
 		return fielderror.Clausef("security.sopsAgeKeyFile", "requires security.encryptSecrets: true, or the node would store the decrypted Secrets as plaintext")
-	case strings.HasPrefix(s.SOPSAgeKeyFile, c.ManifestDir+string(filepath.Separator)):
+	case fspath.Below(s.SOPSAgeKeyFile, c.ManifestDir):
 		return fielderror.Clausef("security.sopsAgeKeyFile", "%s is in the manifest directory, beside the files that it protects: move it, for example to /etc/holdfast", s.SOPSAgeKeyFile)
 	default:
 		return nil

@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fielderror"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -65,8 +66,7 @@ func (c Config) checkSnapshots() error {
 	in := instance.Instance{Root: c.RootDir}
 	reserved := []string{c.ManifestDir, in.Path("state"), in.Path("pki"), in.Path("etcd"), in.Path("kubelet"), in.Path("containerd"), in.Path("logs")}
 	for _, dir := range reserved {
-		below, err := filepath.Rel(dir, s.Dir)
-		if err == nil && filepath.IsLocal(below) {
+		if fspath.Within(s.Dir, dir) {
 			errs = append(errs, fielderror.Errorf("snapshots.dir", "%q is inside %s: choose a directory of its own", s.Dir, dir))
 		}
 	}

@@ -54,7 +54,7 @@ func volumeMount(id string, m corev1.VolumeMount, all []corev1.VolumeMount) disk
 		v.SubPath, v.IsPrefix = filepath.Dir(known), true
 	}
 	for _, other := range all {
-		if point := filepath.Join("/", other.MountPath); strings.HasPrefix(point, v.Point+"/") {
+		if point := filepath.Join("/", other.MountPath); fspath.Below(point, v.Point) {
 			v.Nested = append(v.Nested, point)
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A Class configures where the volumes of one StorageClass are created. It is an entry of
@@ -51,13 +53,7 @@ func (c Class) SharesPool(other Class) bool {
 
 // Overlaps reports whether the host path dir is the pool, is inside it or contains it.
 func (c Class) Overlaps(dir string) bool {
-	return c.contains(dir) || Class{HostDir: dir}.contains(c.HostDir)
-}
-
-// contains reports whether the host path dir is the pool or is inside it.
-func (c Class) contains(dir string) bool {
-	rel, err := filepath.Rel(c.HostDir, dir)
-	return err == nil && filepath.IsLocal(rel)
+	return fspath.Within(dir, c.HostDir) || fspath.Within(c.HostDir, dir)
 }
 
 // CheckClasses returns all errors in classes, which are keyed by StorageClass name. field is their

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -54,7 +55,7 @@ type location struct {
 }
 
 func (l location) contains(other location) bool {
-	return l.device == other.device && strings.HasPrefix(other.path+"/", l.path+"/")
+	return l.device == other.device && fspath.Within(other.path, l.path)
 }
 
 // locationIn returns the location of a path that leads into the mount m.

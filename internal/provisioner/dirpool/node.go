@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
@@ -131,7 +132,7 @@ func (n Node) Check(p Pool) error {
 	reg := o.registration
 	marked := m.ID != ""
 	registered := reg.ID != ""
-	inRoot := n.Root != "" && Class{HostDir: n.Root}.contains(string(p))
+	inRoot := fspath.Within(string(p), n.Root)
 	onOtherFilesystem := registered && o.filesystem != reg.Filesystem
 	// The marker of an uninstalled node's pool names no node.
 	owners := append([]string{"", n.ID, reg.Node}, n.Predecessors...)

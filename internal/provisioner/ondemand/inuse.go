@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	helpers "k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/pvscan"
@@ -134,7 +134,7 @@ func hostPathOf(pv *corev1.PersistentVolume) string {
 // localPath returns where this process sees a host path, and whether the path is in a pool.
 func localPath(path string, pools []*pool) (string, bool) {
 	for _, p := range pools {
-		if rest, ok := strings.CutPrefix(filepath.Clean(path)+"/", filepath.Clean(p.HostDir)+"/"); ok {
+		if rest, ok := fspath.Rel(path, p.HostDir); ok {
 			return filepath.Join(string(p.Pool()), rest), true
 		}
 	}

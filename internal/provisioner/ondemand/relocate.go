@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	corev1 "k8s.io/api/core/v1"
@@ -15,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
@@ -97,7 +97,7 @@ func (p *Provisioner) checkNotMounted(v *volume) error {
 		return fmt.Errorf("read the mount table: %w", err)
 	}
 	isPodMount := func(m *mountinfo.Info) bool {
-		return filepath.Base(m.Mountpoint) == v.name && strings.HasPrefix(m.Mountpoint, p.cfg.PodsDir+"/")
+		return filepath.Base(m.Mountpoint) == v.name && fspath.Below(m.Mountpoint, p.cfg.PodsDir)
 	}
 	if slices.ContainsFunc(mounts, isPodMount) {
 		return fmt.Errorf("a pod still uses %s, so the copy in %s may be outdated: stop the pod, and copy the volume again", v.pv.Spec.Local.Path, v.pool.HostDir)

@@ -8,12 +8,12 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -147,7 +147,7 @@ func (r *Reconciler) locatePath(ctx context.Context, scan *volumecache.Scan, pat
 	longest := 0
 	translate := func(hostDir, mountDir string) {
 		hostDir = filepath.Clean(hostDir)
-		if rest, ok := strings.CutPrefix(path+"/", hostDir+"/"); ok && len(hostDir) > longest {
+		if rest, ok := fspath.Rel(path, hostDir); ok && len(hostDir) > longest {
 			local = filepath.Join(mountDir, rest)
 			longest = len(hostDir)
 		}

@@ -16,7 +16,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -142,9 +141,6 @@ func (p *Paths) Problems(pods func() []*v1.Pod) []health.Problem {
 	}
 	return problems
 }
-
-// within reports whether path is dir or below it.
-func within(path, dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") }
 
 // sameFile reports whether two paths lead to the same existing file.
 func sameFile(a, b string) bool {

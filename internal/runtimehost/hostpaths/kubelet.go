@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // kubeletDirs are the entries of a kubeletArea. The first entry shows which node owns the area.
@@ -21,7 +23,7 @@ type kubeletArea struct {
 
 func (kubeletArea) covers(path string) bool {
 	return path == varLibKubelet || slices.ContainsFunc(kubeletDirs[:], func(name string) bool {
-		return within(path, varLibKubelet+"/"+name)
+		return fspath.Within(path, varLibKubelet+"/"+name)
 	})
 }
 

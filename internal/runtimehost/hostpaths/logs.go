@@ -10,6 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -23,7 +24,7 @@ type logArea struct {
 }
 
 func (logArea) covers(path string) bool {
-	return path == varLog || within(path, podLogs) || within(path, containerLinks)
+	return path == varLog || fspath.Within(path, podLogs) || fspath.Within(path, containerLinks)
 }
 
 func (a logArea) substitute() string {

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // Intercept is a [grpc.UnaryClientInterceptor] for the kubelet's connection to the runtime. If a
@@ -45,7 +47,7 @@ func (p *Paths) extraMounts(mounts []*runtimeapi.Mount) []*runtimeapi.Mount {
 func (p *Paths) ownPath(path string) string {
 	// The directory of a driver's own socket needs no second mount.
 	forVolumes := path == varLibKubelet || path == varLibKubelet+"/plugins" ||
-		within(path, varLibKubelet+"/pods") || within(path, varLibKubelet+"/plugins/kubernetes.io")
+		fspath.Within(path, varLibKubelet+"/pods") || fspath.Within(path, varLibKubelet+"/plugins/kubernetes.io")
 	forLogs := path == varLog || path == containerLinks
 	switch {
 	case forVolumes && p.kubelet.owned():

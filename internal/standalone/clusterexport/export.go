@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"strings"
 	"time"
 
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -129,7 +129,7 @@ func (e *export) read(ctx context.Context) (Source, error) {
 		Config:      e.settings,
 		Problems:    report.Problems,
 		Images:      images,
-		PodsDir:     instance.RealPath(in.PodsDir()),
+		PodsDir:     fspath.Real(in.PodsDir()),
 		DownCommand: in.DownCommand(),
 		ImageFiles:  FindImageFiles(e.settings.Gate(in), objects),
 	}, nil
@@ -137,7 +137,7 @@ func (e *export) read(ctx context.Context) (Source, error) {
 
 func (e *export) write(ctx context.Context, plan *Plan) error {
 	manifests := e.settings.ManifestDir
-	if strings.HasPrefix(instance.RealPath(e.Dir), instance.RealPath(manifests)+"/") {
+	if fspath.Within(fspath.Real(e.Dir), fspath.Real(manifests)) {
 		return fmt.Errorf("the node would apply the files: name a directory outside %s", manifests)
 	}
 	readme, err := e.Readme(plan)

@@ -18,7 +18,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
@@ -26,6 +25,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A Hider adds the mounts that hide trashes to new containers.
@@ -86,7 +86,7 @@ func (h Hider) addMasks(create *runtimeapi.CreateContainerRequest) error {
 func isCovered(target string, volume *runtimeapi.Mount, mounts []*runtimeapi.Mount) bool {
 	return slices.ContainsFunc(mounts, func(other *runtimeapi.Mount) bool {
 		point := filepath.Clean(other.GetContainerPath())
-		return len(point) > len(filepath.Clean(volume.GetContainerPath())) && strings.HasPrefix(target+"/", point+"/")
+		return len(point) > len(filepath.Clean(volume.GetContainerPath())) && fspath.Within(target, point)
 	})
 }
 

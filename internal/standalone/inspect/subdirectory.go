@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"os"
 	"path"
 	"path/filepath"
@@ -12,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A layout is what is known of a node's files. Each field may be empty.
@@ -63,8 +64,11 @@ func (l layout) inManifestDir(abs string) (name string, isInside bool) {
 	if l.manifestDir == "" {
 		return "", false
 	}
-	name, isInside = strings.CutPrefix(instance.RealPath(abs)+"/", instance.RealPath(l.manifestDir)+"/")
-	return strings.TrimSuffix(name, "/"), isInside
+	name, isInside = fspath.Rel(fspath.Real(abs), fspath.Real(l.manifestDir))
+	if name == "." {
+		name = ""
+	}
+	return name, isInside
 }
 
 // placesOfCopies returns the node's directories in which documents are in files of the same relative names.
@@ -90,10 +94,8 @@ func (l layout) isTop(dir string) bool {
 
 // cutDir returns the name of a file relative to a directory, and whether it is below that directory.
 func cutDir(file, dir string) (string, bool) {
-	if dir = filepath.Clean(dir); dir != "." {
-		return strings.CutPrefix(file, dir+"/")
-	}
-	return file, filepath.IsLocal(file)
+	name, ok := fspath.Rel(file, cmp.Or(dir, "."))
+	return name, ok && name != "."
 }
 
 // inside returns the documents whose files are below a directory.

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -24,7 +25,7 @@ import (
 var initRecord = filepath.Join(instance.RunRoot, "init")
 
 func writeInitRecord(root string) error {
-	return os.WriteFile(initRecord, fmt.Appendf(nil, "%d\n%s", os.Getpid(), instance.RealPath(root)), 0o644)
+	return os.WriteFile(initRecord, fmt.Appendf(nil, "%d\n%s", os.Getpid(), fspath.Real(root)), 0o644)
 }
 
 // initOf returns the PID of the init process (see [Init]) that starts the agents of a node, or 0 if there
@@ -33,7 +34,7 @@ func initOf(in *instance.Instance) int {
 	record, _ := os.ReadFile(initRecord) // empty outside a container
 	pidText, root, _ := strings.Cut(string(record), "\n")
 	pid, err := strconv.Atoi(pidText)
-	if err != nil || root != instance.RealPath(in.Root) {
+	if err != nil || root != fspath.Real(in.Root) {
 		return 0
 	}
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -73,7 +74,7 @@ func hasFlags(ctx context.Context, unit systemdunit.Unit, flags []string) bool {
 // unit that passes --detach is not competing with an agent: this process may be its command.
 func startsNode(ctx context.Context, unit systemdunit.Unit, in *instance.Instance) bool {
 	next, err := upflags.OfUnit(ctx, unit)
-	return err == nil && !next.Detach && next.Root() == instance.RealPath(in.Root)
+	return err == nil && !next.Detach && next.Root() == fspath.Real(in.Root)
 }
 
 // startsOtherNode reports whether the unit's next start is known to use another root directory.
@@ -83,5 +84,5 @@ func startsOtherNode(ctx context.Context, unit systemdunit.Unit, in *instance.In
 		return false
 	}
 	root := next.Root()
-	return root != "" && root != instance.RealPath(in.Root)
+	return root != "" && root != fspath.Real(in.Root)
 }

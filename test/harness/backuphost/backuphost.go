@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -66,7 +67,7 @@ func New(t *testing.T) *Host {
 	t.Helper()
 	testenv.Need(t, "root", "runtime")
 	wrapPrograms(t)
-	dir := instance.RealPath(t.TempDir())
+	dir := fspath.Real(t.TempDir())
 	h := &Host{T: t, Disk: dir + "/disk", BackupDisk: dir + "/backups"}
 	disktest.Tmpfs(t, h.Disk)
 	h.ResizeDisk(h.Disk, 4<<30)

@@ -3,9 +3,9 @@ package podfiles
 import (
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // describe records a measurement of one of the container's VOLUME directories.
@@ -22,7 +22,7 @@ func (c *container) describe(b ephemeral.Bind, used ephemeral.Amount) ephemeral.
 	var parent string
 	for _, other := range c.others {
 		at := filepath.Clean(other.ContainerPath)
-		if relative, ok := strings.CutPrefix(b.ContainerPath, at+"/"); ok && len(at) > len(parent) {
+		if relative, ok := fspath.Rel(b.ContainerPath, at); ok && relative != "." && len(at) > len(parent) {
 			parent = at
 			volume.Hidden = filepath.Join(other.HostPath, relative)
 		}

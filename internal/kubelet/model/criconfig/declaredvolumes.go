@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // PersistentParent returns the index of the container's mount that contains dir, and dir relative to
@@ -15,8 +17,8 @@ func PersistentParent(pod *v1.Pod, c *v1.Container, dir string) (index int, rela
 	var innermost string
 	for i, m := range c.VolumeMounts {
 		at := path.Join("/", m.MountPath)
-		if strings.HasPrefix(dir+"/", at+"/") && len(at) > len(innermost) {
-			index, innermost = i, at
+		if rest, ok := fspath.Rel(dir, at); ok && len(at) > len(innermost) {
+			index, innermost, relative = i, at, rest
 		}
 	}
 	if innermost == "" || innermost == dir || c.VolumeMounts[index].ReadOnly {
@@ -27,7 +29,7 @@ func PersistentParent(pod *v1.Pod, c *v1.Container, dir string) (index int, rela
 		claim := v.PersistentVolumeClaim
 		return v.Name == c.VolumeMounts[index].Name && (v.HostPath != nil || (claim != nil && !claim.ReadOnly))
 	})
-	return index, dir[len(innermost)+1:], ok
+	return index, relative, ok
 }
 
 // CoveringMounts returns a mount for each directory that an image declares as a VOLUME below a persistent

@@ -2,8 +2,6 @@ package podvolumes
 
 import (
 	"iter"
-	"path"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 )
@@ -77,13 +75,6 @@ func usedAs(pod *v1.Pod, volume string) (mounts, devices bool) {
 		}
 	}
 	return mounts, devices
-}
-
-// relative returns the path of full relative to base, if it is below base.
-func relative(base, full string) (rel string, below bool) {
-	base = strings.TrimSuffix(path.Clean(base), "/")
-	rel, below = strings.CutPrefix(path.Clean(full), base+"/")
-	return rel, below && rel != ""
 }
 
 // fsUser returns the user that all containers run as, or nil if they differ. As upstream, token

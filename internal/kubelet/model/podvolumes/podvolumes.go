@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A Kind is a volume type. Its value is the name of upstream's plugin with "/" escaped as "~", as
@@ -160,7 +161,7 @@ func nestedMountpoints(pod *v1.Pod, volume string) []string {
 				continue
 			}
 			for _, other := range c.VolumeMounts {
-				if dir, below := relative(own.MountPath, other.MountPath); below {
+				if dir, ok := fspath.Rel(other.MountPath, own.MountPath); ok && dir != "." {
 					dirs = append(dirs, dir)
 				}
 			}

@@ -141,7 +141,7 @@ func (a *attempt) addResource(path string, data []byte) {
 func (a *attempt) sourcesFor(kustomization string) manifest.Sources {
 	var own, others manifest.Sources
 	for _, r := range a.resources {
-		if within(filepath.Dir(kustomization), r.name) {
+		if isIn(r.name, filepath.Dir(kustomization)) {
 			own = append(own, r.objects()...)
 		} else {
 			others = append(others, r.objects()...)

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // A layer is one of the kustomizations that a build reads.
@@ -51,7 +52,7 @@ func (b *build) parseLayer(path string, text []byte) layer {
 
 	for _, name := range slices.Concat(k.Resources, k.Bases) {
 		dir := resolve(filepath.Join(l.dir(), name))
-		if within(dir, path) {
+		if fspath.Below(path, dir) {
 			continue // kustomize rejects a directory that contains the kustomization
 		}
 		if info, err := b.scanner.fsys.Stat(dir); err == nil && info.IsDir() {
@@ -93,7 +94,7 @@ func (b *build) owner(chain []layer) layer {
 		case !slices.Contains(parent.dirs, child.dir()): // a component has added it
 			return owner
 		case child.dir() == filepath.Join(parent.dir(), "base"): // by convention, not gathered
-		case within(parent.dir(), child.dir()):
+		case fspath.Below(child.dir(), parent.dir()):
 			owner = child
 		case parent.renames && (i > 0 || !b.top):
 			return owner

@@ -49,7 +49,7 @@ func (s state) invalidFile(name string) InvalidFile {
 
 // providesBelow reports whether an active document is from a directory, which may be "" for none.
 func (s state) providesBelow(dir string) bool {
-	return dir != "" && slices.ContainsFunc(slices.Collect(maps.Values(s.active)), func(e entry) bool { return within(dir, e.document.File) })
+	return dir != "" && slices.ContainsFunc(slices.Collect(maps.Values(s.active)), func(e entry) bool { return isIn(e.document.File, dir) })
 }
 
 // withoutForeign ignores the files that are no manifests, and drops those that a HelmChart uses. A file with
@@ -90,7 +90,7 @@ func (s *state) retainBroken(prev state, r scanResult) {
 		case r.failed != nil:
 			s.retain(e.document, r, "")
 		case !exists:
-			if i := slices.IndexFunc(r.lost, func(l lostDir) bool { return within(l.dir, name) }); i >= 0 {
+			if i := slices.IndexFunc(r.lost, func(l lostDir) bool { return isIn(name, l.dir) }); i >= 0 {
 				s.retain(e.document, r, r.lost[i].cause)
 			}
 		}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 const kustomizationFile = "kustomization.yaml"
@@ -22,10 +24,8 @@ func IsKustomization(file string) bool {
 	return slices.Contains(kustomizationFiles(), filepath.Base(strings.TrimPrefix(file, RevisionPrefix)))
 }
 
-// within reports whether name is in dir or below it.
-func within(dir, name string) bool {
-	return dir == "" || dir == "." || strings.HasPrefix(name, dir+"/")
-}
+// isIn reports whether a name is below a directory of its source. The top of the source has all names.
+func isIn(name, dir string) bool { return dir == "" || dir == "." || fspath.Below(name, dir) }
 
 // readKustomization reads a directory that has a kustomization. It reports false
 // for any other.
@@ -92,7 +92,7 @@ func (w *walk) addBuild(b *build) {
 		w.inputs[path] = true
 		if real, err := filepath.EvalSymlinks(path); err != nil || real != path {
 			w.follow(path)
-		} else if !within(path, b.root+"/") { // the root is watched already
+		} else if !fspath.Within(b.root, path) { // the root is watched already
 			w.watch[filepath.Dir(path)] = true
 		}
 	}

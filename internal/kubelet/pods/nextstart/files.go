@@ -3,7 +3,6 @@ package nextstart
 import (
 	"path/filepath"
 	"slices"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -11,6 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 )
@@ -66,7 +66,7 @@ func (n Node) requiredPaths(pod *v1.Pod, volume string, source *v1.HostPathVolum
 		}
 		// Another container of the pod may be the server.
 		mayListen := func(other poddata.Mount) bool {
-			return other.Container != m.Container && other.Writable && strings.HasPrefix(path, pathOf(other)+"/")
+			return other.Container != m.Container && other.Writable && fspath.Below(path, pathOf(other))
 		}
 		if !pathclass.IsSocket(path) || !slices.ContainsFunc(mounts, mayListen) {
 			paths = append(paths, path)

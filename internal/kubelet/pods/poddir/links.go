@@ -5,9 +5,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // WithLinks returns a Dirs that also maintains a symlink to each container's log in dir, as the
@@ -72,7 +73,7 @@ func (f *Dirs) unlink(path string) error {
 		if err != nil {
 			continue // not a link
 		}
-		if target != path && !strings.HasPrefix(target, path+"/") {
+		if !fspath.Within(target, path) {
 			continue // a link to another log
 		}
 		if err := os.Remove(link); !errors.Is(err, fs.ErrNotExist) {

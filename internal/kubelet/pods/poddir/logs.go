@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // CreateLogDir creates a container's log directory, or the pod's if container is empty.
@@ -57,8 +58,7 @@ func (f *Dirs) LastAttempt(namespace, name string, uid types.UID, container stri
 // RemoveLog removes a container's log and its rotated files. A path outside the log directory is an
 // error.
 func (f *Dirs) RemoveLog(path string) error {
-	rel, err := filepath.Rel(f.logs, path)
-	if err != nil || !filepath.IsLocal(rel) {
+	if !fspath.Within(path, f.logs) {
 		return fmt.Errorf("log %q is outside %q", path, f.logs)
 	}
 	if err := f.unlink(path); err != nil {

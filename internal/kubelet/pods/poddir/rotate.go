@@ -9,13 +9,15 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // inLogs calls do with the pod log directory and the log's path relative to that directory. os.Root prevents
 // symlinks from escaping the directory, which a pod may have mounted.
 func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) error {
-	name, err := filepath.Rel(f.logs, path)
-	if err != nil || !filepath.IsLocal(name) {
+	name, ok := fspath.Rel(path, f.logs)
+	if !ok {
 		return fmt.Errorf("log %q is outside %q", path, f.logs)
 	}
 	dir, err := os.OpenRoot(f.logs)
@@ -125,8 +127,8 @@ func compress(dir *os.Root, name, to string) error {
 // OpenLog opens a log for reading. A missing log is fs.ErrNotExist, and anything but a regular file is
 // an error.
 func (f *Dirs) OpenLog(path string) (*os.File, error) {
-	name, err := filepath.Rel(f.logs, path)
-	if err != nil || !filepath.IsLocal(name) {
+	name, ok := fspath.Rel(path, f.logs)
+	if !ok {
 		return nil, fmt.Errorf("log %q is outside %q", path, f.logs)
 	}
 	return openRegular(f.logs, name)

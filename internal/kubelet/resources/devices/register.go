@@ -8,12 +8,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // maxRegistration limits a registration request, which contains only a few names, in bytes.
@@ -136,7 +137,7 @@ type registration struct {
 // Register registers a plugin whose socket is in or below the directory of the registration socket.
 func (r registration) Register(ctx context.Context, req *pluginapi.RegisterRequest) (*pluginapi.Empty, error) {
 	path := filepath.Join(r.dir, req.GetEndpoint())
-	if !strings.HasPrefix(path, filepath.Clean(r.dir)+"/") {
+	if !fspath.Below(path, r.dir) {
 		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", req.GetEndpoint(), r.dir)
 	}
 	err := r.m.Register(ctx, req.GetResourceName(), path, []string{req.GetVersion()})

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // recordName is upstream's name for the file that identifies a volume's driver and handle.
@@ -35,7 +36,7 @@ func (l layout) containerSource(uid types.UID, id podvolumes.ID) string {
 
 // owner is the inverse of containerSource.
 func (l layout) owner(path string) (uid types.UID, id podvolumes.ID, ok bool) {
-	below, ok := strings.CutPrefix(path, l.Pods()+"/")
+	below, ok := fspath.Rel(path, l.Pods())
 	parts := strings.Split(below, "/")
 	if !ok || len(parts) < 4 || parts[2] != string(podvolumes.CSI) {
 		return "", podvolumes.ID{}, false

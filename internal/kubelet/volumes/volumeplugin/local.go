@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // setUpLocal bind mounts a local PersistentVolume's directory, or the filesystem on its device,
@@ -144,7 +145,7 @@ func (h *Host) usedByPods(dir string) (bool, error) {
 		return false, fmt.Errorf("find the users of %s: %w", dir, err)
 	}
 	for _, ref := range refs {
-		if !strings.HasPrefix(ref, h.layout.Pods()+"/") || !strings.Contains(ref, string(podvolumes.Local)) {
+		if !fspath.Below(ref, h.layout.Pods()) || !strings.Contains(ref, string(podvolumes.Local)) {
 			continue
 		}
 		// The table may still have a covered copy of a mount that has been removed; see copies_linux.go.

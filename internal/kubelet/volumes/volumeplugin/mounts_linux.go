@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/mount-utils"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -105,7 +106,7 @@ func bindsOf(dir string) ([]string, error) {
 	}
 	var holder *mountinfo.Info
 	for _, m := range mounts {
-		if mount.PathWithinBase(dir, m.Mountpoint) { // A later mount covers the earlier ones.
+		if fspath.Within(dir, m.Mountpoint) { // A later mount covers the earlier ones.
 			holder = m
 		}
 	}

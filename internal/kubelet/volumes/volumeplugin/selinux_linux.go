@@ -1,10 +1,10 @@
 package volumeplugin
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/moby/sys/mountinfo"
-	"k8s.io/mount-utils"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
@@ -20,12 +20,6 @@ func StoresLabels(path string) (bool, error) {
 }
 
 func storesLabels(mounts []*mountinfo.Info, path string) bool {
-	var nearest mountinfo.Info
-	// Of two mounts on the same mount point, the later mount is on top.
-	for _, m := range mounts {
-		if len(m.Mountpoint) >= len(nearest.Mountpoint) && mount.PathWithinBase(path, m.Mountpoint) {
-			nearest = *m
-		}
-	}
+	nearest := cmp.Or(mounttable.NewTable(mounts).At(path), &mountinfo.Info{})
 	return hasOption(nearest.VFSOptions, "seclabel") || hasOption(nearest.Options, "seclabel")
 }

@@ -1,6 +1,7 @@
 package volumeplugin
 
 import (
+	"cmp"
 	"io/fs"
 	"path/filepath"
 	"strings"
@@ -24,14 +25,7 @@ func ensureShared(dir string) error {
 		return err
 	}
 
-	var nearest mountinfo.Info
-	for _, m := range mounts {
-		containsDir := strings.HasPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/")
-		if containsDir && len(m.Mountpoint) >= len(nearest.Mountpoint) {
-			nearest = *m
-		}
-	}
-
+	nearest := cmp.Or(mounttable.NewTable(mounts).At(dir), &mountinfo.Info{})
 	if strings.Contains(nearest.Optional, "shared:") {
 		return nil
 	}

@@ -7,11 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -109,12 +109,10 @@ func mountsIn(dir *os.File) ([]string, error) {
 func topsBelow(points []string, dir string) []string {
 	var tops []string
 	for _, point := range slices.Sorted(slices.Values(points)) {
-		if !strings.HasPrefix(point, dir+"/") {
+		if !fspath.Below(point, dir) {
 			continue
 		}
-		covered := slices.ContainsFunc(tops, func(top string) bool {
-			return point == top || strings.HasPrefix(point, top+"/")
-		})
+		covered := slices.ContainsFunc(tops, func(top string) bool { return fspath.Within(point, top) })
 		if !covered {
 			tops = append(tops, point)
 		}

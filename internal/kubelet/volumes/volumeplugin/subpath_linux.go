@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -100,8 +101,7 @@ func resolveInside(volume, path string) (string, bool) {
 		if err != nil {
 			return "", false
 		}
-		inside, err := filepath.Rel(root, filepath.Join(resolved, missing))
-		return inside, err == nil && filepath.IsLocal(inside)
+		return fspath.Rel(filepath.Join(resolved, missing), root)
 	}
 	return "", false
 }

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 )
 
@@ -65,7 +65,8 @@ func pointsBelow(dir string) ([]string, error) {
 	var points []string
 	for _, m := range mounts {
 		isOfOwner := m.Root == "/" && filepath.Dir(m.Mountpoint) == dir
-		if strings.HasPrefix(m.Mountpoint, dir+"/") && !isOfOwner {
+		// If the kubelet has "/" as its directory, the mounts below are the host's.
+		if dir != "/" && fspath.Below(m.Mountpoint, dir) && !isOfOwner {
 			points = append(points, m.Mountpoint)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -72,7 +73,7 @@ func Of(r *control.Report, app control.Application) Details {
 func ignoredFilesOf(r *control.Report, app control.Application) (ignored []control.IgnoredFile) {
 	for _, source := range r.Sources {
 		for _, f := range source.Ignored {
-			isInside := func(file string) bool { return strings.HasPrefix(f.File, path.Dir(file)+"/") }
+			isInside := func(file string) bool { return path.Dir(file) != "." && fspath.Below(f.File, path.Dir(file)) }
 			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.File)) && slices.ContainsFunc(app.Files, isInside) {
 				ignored = append(ignored, f)
 			}

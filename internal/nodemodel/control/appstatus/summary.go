@@ -2,10 +2,10 @@ package appstatus
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -168,7 +168,7 @@ func volumesOf(app control.Application) []string {
 // backupOf returns the entry of a volume, or else the entry of the nearest directory above it that is backed up.
 func backupOf(volume string, backups []control.VolumeBackup) (nearest control.VolumeBackup) {
 	for _, b := range backups {
-		isAbove := strings.HasPrefix(volume, b.Name+"/") && b.Mode != wellknown.BackupExclude
+		isAbove := fspath.Below(volume, b.Name) && b.Mode != wellknown.BackupExclude
 		if (b.Name == volume || isAbove) && len(b.Name) > len(nearest.Name) {
 			nearest = b
 		}
@@ -183,7 +183,7 @@ func backupsOf(app control.Application, backups []control.VolumeBackup) []contro
 		own := backupOf(volume, backups)
 		names[own.Name] = true
 		for _, b := range backups {
-			if own.Mode != wellknown.BackupExclude && strings.HasPrefix(b.Name, volume+"/") {
+			if own.Mode != wellknown.BackupExclude && fspath.Below(b.Name, volume) {
 				names[b.Name] = true
 			}
 		}

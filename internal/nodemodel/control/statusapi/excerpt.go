@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
@@ -34,7 +35,7 @@ func ReadFile(dir, file string) string {
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(dir, file)
 	}
-	if relative, err := filepath.Rel(dir, file); err != nil || !filepath.IsLocal(relative) {
+	if !fspath.Within(file, dir) {
 		return ""
 	}
 	data, _, err := regularfile.ReadAll(file, manifest.MaxFileSize)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
@@ -59,7 +59,7 @@ func (f *Flags) IgnoresDefaultFile(cfg nodeconfig.Config) bool {
 }
 
 func (f *Flags) isDefaultRoot(root string) bool {
-	return instance.RealPath(nodeconfig.AnchorPath(f.dir, root)) == instance.RealPath(f.defaultRoot)
+	return fspath.Real(nodeconfig.AnchorPath(f.dir, root)) == fspath.Real(f.defaultRoot)
 }
 
 // load returns the settings of the configuration file, if there is one.

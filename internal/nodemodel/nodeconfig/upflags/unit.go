@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/systemdunit"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -52,11 +53,11 @@ func OfCommand(args []string, dir, defaultRoot string) (*Flags, error) {
 // could name the directory, and that file is invalid.
 func (f *Flags) Root() string {
 	if f.RootDirGiven || f.usesDefaultFile() {
-		return instance.RealPath(nodeconfig.AnchorPath(f.dir, f.RootDir))
+		return fspath.Real(nodeconfig.AnchorPath(f.dir, f.RootDir))
 	}
 	cfg, err := f.Settings()
 	if err != nil {
 		return ""
 	}
-	return instance.RealPath(cfg.RootDir)
+	return fspath.Real(cfg.RootDir)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 )
@@ -92,10 +93,10 @@ func (in Interest) withResolvedDirs() Interest {
 // mounts of the filesystems in there, and the mounts of devices if any device matters.
 func (in Interest) mountsOfConcern(table []*mountinfo.Info) (mounts []mountinfo.Info) {
 	isInside := func(m *mountinfo.Info) bool {
-		return slices.ContainsFunc(in.Dirs, func(dir string) bool { return isBelow(m.Mountpoint, dir) })
+		return slices.ContainsFunc(in.Dirs, func(dir string) bool { return fspath.Below(m.Mountpoint, dir) })
 	}
 	isAbove := func(m *mountinfo.Info) bool {
-		return slices.ContainsFunc(in.Dirs, func(dir string) bool { return dir == m.Mountpoint || isBelow(dir, m.Mountpoint) })
+		return slices.ContainsFunc(in.Dirs, func(dir string) bool { return fspath.Within(dir, m.Mountpoint) })
 	}
 	type filesystem struct{ major, minor int }
 	hasVolume := map[filesystem]bool{}
@@ -113,10 +114,4 @@ func (in Interest) mountsOfConcern(table []*mountinfo.Info) (mounts []mountinfo.
 		}
 	}
 	return mounts
-}
-
-// isBelow reports whether a clean path is strictly below dir.
-func isBelow(path, dir string) bool {
-	rest, ok := strings.CutPrefix(path, dir)
-	return ok && rest != "" && (rest[0] == '/' || dir == "/")
 }

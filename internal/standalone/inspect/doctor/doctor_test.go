@@ -314,15 +314,6 @@ func TestDisk(t *testing.T) {
 	}
 }
 
-func TestMountPointOf(t *testing.T) {
-	mounts := []*mountinfo.Info{{Mountpoint: "/none/data"}, {Mountpoint: "/none"}}
-	for path, want := range map[string]string{"/none/data": "/none/data", "/none/data/node": "/none/data", "/none/database": "/none", "/other": "/"} {
-		if got := mountPointOf(mounts, path); got != want {
-			t.Errorf("%s: got %s, want %s", path, got, want)
-		}
-	}
-}
-
 func TestInotifyRemedyLowersNoLimit(t *testing.T) {
 	got := inotify(Host{InotifyWatches: 500000, InotifyInstances: 8}).Remedy
 	if want := "sysctl fs.inotify.max_user_watches=500000 fs.inotify.max_user_instances=1024"; string(got) != want {

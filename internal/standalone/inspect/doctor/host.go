@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
@@ -168,7 +169,7 @@ func ReadFiles(cfg Config, now time.Time) Host {
 	h.Memory, h.Swap = memory()
 	h.Unsynced = unsynced()
 	h.Disk = disk(cfg.Root)
-	h.Disk.MountPoint = mountPointOf(mounts, h.Disk.Path)
+	h.Disk.MountPoint = mounttable.NewTable(mounts).PointOf(fspath.Real(h.Disk.Path))
 	h.ImageFS = disk(filepath.Join(cfg.Root, "containerd")).Type
 	h.Forwarding = strings.TrimSpace(readText("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables = findIptables()

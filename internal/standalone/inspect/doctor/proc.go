@@ -92,20 +92,6 @@ func isRootShared(mounts []*mountinfo.Info) bool {
 	return shared
 }
 
-// mountPointOf returns the innermost mount point that contains a path.
-func mountPointOf(mounts []*mountinfo.Info, path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved
-	}
-	point := "/"
-	for _, m := range mounts {
-		if len(m.Mountpoint) > len(point) && strings.HasPrefix(path+"/", m.Mountpoint+"/") {
-			point = m.Mountpoint
-		}
-	}
-	return point
-}
-
 // isController reports whether /proc/cgroups lists name.
 func isController(controllers, name string) bool {
 	for line := range strings.Lines(controllers) {
