@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -101,7 +102,12 @@ func TestInterruptedMove(t *testing.T) {
 	agent := n.report().PID
 	testkit.Must(t, unix.Kill(agent, unix.SIGKILL))
 	n.wantOutput(m.fail(t), "/uploads has already been copied", "To continue")
-	n.eventually("the agent exits", func() error { return containsAll(fmt.Sprint(alive(agent)), "false") })
+	n.eventually("the agent exits", func() error {
+		if alive(agent) {
+			return errors.New("the process is still running")
+		}
+		return nil
+	})
 	n.up()
 
 	// The command is killed. What it has written is no copy, so a start runs the old revision.

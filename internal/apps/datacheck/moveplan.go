@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -94,9 +95,11 @@ func (s *volumeView) checkMovable(ctx context.Context, e change, l loss, all []l
 	}
 
 	for _, volume := range []poddata.Location{l.source(), l.target()} {
-		if found := s.inspect(ctx, volume); found == unknown {
+		_, _, isClaim := volume.Claim()
+		switch found := s.inspect(ctx, volume); {
+		case found == unknown:
 			return fmt.Errorf("the node cannot read %s", volume)
-		} else if _, _, isClaim := volume.Claim(); found == nonDir && !isClaim { // A claim may be a filesystem on a device.
+		case found == nonDir && !isClaim: // A claim may be a filesystem on a device.
 			return fmt.Errorf("%s is not a directory", volume)
 		}
 	}
@@ -119,14 +122,24 @@ func (s *volumeView) moveOf(ctx context.Context, e change, l loss) control.Move 
 	}
 	if dir, isOnHost := s.dirs.Resolve(m.To).HostPath(); isOnHost && !s.liveVolumes.Has(s.claims[name].Spec.VolumeName) {
 		m.Directory = dir
-	} else if claim := claimsIn(slices.Concat(e.Expected, e.After))[name]; claim != nil && s.live[name] == nil {
-		m.NewClaim = &control.NewClaim{Spec: claim.Spec}
-		// The files give any other claim its metadata, and could not remove what another client has set.
-		if _, isDocument := rollout.Find(slices.Concat(e.Expected, e.After), manifest.Key{Kind: "PersistentVolumeClaim", Namespace: name.Namespace, Name: name.Name}); !isDocument {
-			m.NewClaim.Labels, m.NewClaim.Annotations = claim.Labels, claim.Annotations
-		}
+	} else if s.live[name] == nil {
+		m.NewClaim = newClaimIn(e.After, name)
 	}
 	return m
+}
+
+// newClaimIn describes a claim as some documents define it, or returns nil.
+func newClaimIn(docs []manifest.Document, name types.NamespacedName) *control.NewClaim {
+	claim := claimsIn(docs)[name]
+	if claim == nil {
+		return nil
+	}
+	// A document brings its metadata when it is applied, and could not remove what another client has set.
+	key := manifest.Key{Kind: "PersistentVolumeClaim", Namespace: name.Namespace, Name: name.Name}
+	if _, isDocument := rollout.Find(docs, key); isDocument {
+		return &control.NewClaim{Spec: claim.Spec}
+	}
+	return &control.NewClaim{Labels: claim.Labels, Annotations: claim.Annotations, Spec: claim.Spec}
 }
 
 // otherWriters names the workloads that may write either volume of a loss although the application is stopped.

@@ -127,7 +127,9 @@ func claimsIn(docs []manifest.Document) map[types.NamespacedName]*v1.PersistentV
 			add(obj.Name, *obj)
 		case *appsv1.StatefulSet:
 			for _, template := range obj.Spec.VolumeClaimTemplates {
-				template.Labels = labels.Merge(template.Labels, obj.Spec.Selector.MatchLabels) // as its controller does
+				if selector := obj.Spec.Selector; selector != nil {
+					template.Labels = labels.Merge(template.Labels, selector.MatchLabels) // as its controller does
+				}
 				for replica := range rollout.SpecsOf(d) {
 					add(template.Name+"-"+poddata.ReplicaName(obj, int32(replica)), template)
 				}
