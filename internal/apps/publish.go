@@ -48,6 +48,7 @@ func desiredObjects(apps []*application, in *input) applier.Desired {
 		Documents:    slices.Clone(in.staticPods),
 		Frozen:       sets.New[manifest.Key](),
 		RetainedKeys: map[manifest.Key][]string{},
+		Applications: in.owners,
 		Prune:        in.prune,
 	}
 	active := map[manifest.Key]manifest.Document{}

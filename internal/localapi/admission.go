@@ -93,6 +93,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		custom("HoldfastBacklog", func() (admission.Interface, error) {
 			return backlogPlugin{a.informers.Core().V1().Pods().Lister()}, nil
 		}),
+		custom("HoldfastReverts", func() (admission.Interface, error) { return revertsPlugin{s.revertWarning}, nil }),
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),

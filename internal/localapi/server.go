@@ -157,6 +157,8 @@ type Server struct {
 	isManagedRelease func(types.NamespacedName) bool
 	// Set by ConnectClaims; may be nil.
 	definesClaim ClaimDefinitions
+	// Set by ConnectManifests; may be nil.
+	revertWarning RevertWarning
 
 	cfg       Config
 	log       *slog.Logger

@@ -98,6 +98,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 		return nil, err
 	}
 	n.api.ConnectApplications(n.sources.apps.KeptPlaces, n.sources.apps.PrivilegedWorkloads)
+	n.api.ConnectManifests(n.sources.objects.RevertWarning)
 	if err := n.sources.connectWriters(n.api); err != nil {
 		return nil, err
 	}

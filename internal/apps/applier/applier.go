@@ -151,6 +151,8 @@ type Desired struct {
 	Frozen sets.Set[manifest.Key]
 	// RetainedKeys are the keys of ConfigMaps and Secrets that stay although their documents lack them.
 	RetainedKeys map[manifest.Key][]string
+	// Applications names the application of each document, for [Applier.RevertWarning].
+	Applications map[manifest.Key]string
 	// Prune deletes the objects that have no document, so Documents must be complete.
 	Prune bool
 }
@@ -160,6 +162,7 @@ func (d Desired) Equal(o Desired) bool {
 	return d.Prune == o.Prune &&
 		slices.EqualFunc(d.Documents, o.Documents, manifest.Document.Equal) &&
 		maps.Equal(d.Stamps, o.Stamps) &&
+		maps.Equal(d.Applications, o.Applications) &&
 		d.Frozen.Equal(o.Frozen) &&
 		maps.EqualFunc(d.RetainedKeys, o.RetainedKeys, slices.Equal)
 }

@@ -150,3 +150,13 @@ func (c catalog) key(d manifest.Document) manifest.Key {
 	}
 	return key
 }
+
+// kindOf returns the name of a resource's kind, or "" if the resource is not served.
+func (c catalog) kindOf(name schema.GroupResource) string {
+	for kind, res := range c.resources {
+		if res.gvr.GroupResource() == name {
+			return kind.Kind
+		}
+	}
+	return ""
+}

@@ -14,11 +14,19 @@ type progress struct {
 	// accepted contains the accepted text of each document, by the document's own key.
 	accepted map[manifest.Key][]byte
 	frozen   sets.Set[manifest.Key]
+
+	// These are the fields desired, autoscaled and catalog of the round.
+	documents  map[manifest.Key]manifest.Document
+	autoscaled map[manifest.Key]bool
+	catalog    catalog
 }
 
 // publishProgress records the result of a round.
 func (a *Applier) publishProgress(r *round) {
-	p := &progress{problems: r.problems, frozen: r.frozen, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs))}
+	p := &progress{
+		problems: r.problems, frozen: r.frozen, accepted: make(map[manifest.Key][]byte, len(a.accepted.docs)),
+		documents: r.desired, autoscaled: r.autoscaled, catalog: r.catalog,
+	}
 	for _, d := range a.accepted.docs {
 		p.accepted[d.Key] = d.Written
 	}
