@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/endpoints/discovery/aggregated"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/dynamiccertificates"
@@ -57,11 +58,12 @@ type api struct {
 	stop    <-chan struct{} // closed when the server stops
 
 	// loopback configures the server's own clients, which are in group system:masters.
-	loopback  *rest.Config
-	client    *kubernetes.Clientset
-	informers informers.SharedInformerFactory
-	mapper    meta.ResettableRESTMapper
-	storages  *storages
+	loopback   *rest.Config
+	client     *kubernetes.Clientset
+	informers  informers.SharedInformerFactory
+	mapper     meta.ResettableRESTMapper
+	storages   *storages
+	authorizer authorizer.UnconditionalAuthorizer
 	// controllers is set before the server runs.
 	controllers *manager.Manager
 
@@ -131,6 +133,7 @@ func (s *Server) buildChain(a *api) error {
 	if err := configureAuthorization(cfg, a.informers); err != nil {
 		return err
 	}
+	a.authorizer = cfg.Authorization.Authorizer
 	if err := s.enforceRevocations(cfg, a); err != nil {
 		return err
 	}

@@ -1,11 +1,14 @@
 package localapi
 
 import (
+	"context"
 	"net/http"
 
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/apiserver/pkg/endpoints/request"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
@@ -42,6 +45,15 @@ func (s *Server) Handle(path string, h http.Handler) {
 		s.paths = map[string]http.Handler{}
 	}
 	s.paths[path] = h
+}
+
+// MayReadLogs reports whether the user of a request may read the logs of all pods. ctx is that of a request for a
+// path of [Server.Handle].
+func (s *Server) MayReadLogs(ctx context.Context) bool {
+	u, _ := request.UserFrom(ctx) // Authentication has rejected a request without a user.
+	logs := authorizer.AttributesRecord{User: u, Verb: "get", Resource: "pods", Subresource: "log", ResourceRequest: true}
+	decision, _, _ := s.api.Load().authorizer.Authorize(ctx, logs) // RBAC's errors are about missing roles, which allow nothing.
+	return decision == authorizer.DecisionAllow
 }
 
 func installExtension(server *genericapiserver.GenericAPIServer, e Extension) {

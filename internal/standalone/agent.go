@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance/lastrun"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
@@ -100,13 +101,8 @@ func (a *agent) serve(ctx context.Context) error {
 	abandon := sync.OnceFunc(func() { close(abandoned) })
 	var downCalls sync.WaitGroup
 	server := control.NewServer(control.ServerConfig{
-		Socket: a.env.in.ControlSocket(),
-		Report: func(ctx context.Context) control.Report {
-			r := a.report(ctx)
-			r.Stopping = running.Err() != nil
-			r.Ready = r.Ready && !r.Stopping
-			return r
-		},
+		Socket:         a.env.in.ControlSocket(),
+		Report:         func(ctx context.Context) control.Report { return a.report(ctx, running, true) },
 		Downloads:      a.downloads,
 		PruneDownloads: a.pruneDownloads,
 		Store:          a.snapshot,
@@ -175,13 +171,19 @@ func (a *agent) serve(ctx context.Context) error {
 	return errors.Join(err, <-controlErr)
 }
 
-func (a *agent) runNode(ctx context.Context) error {
-	n, err := newNode(ctx, a.env)
+func (a *agent) runNode(running context.Context) error {
+	n, err := newNode(running, a.env)
 	if err != nil {
 		return err
 	}
+	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus, control.RemoteHandler(control.ServerConfig{
+		Report:          func(ctx context.Context) control.Report { return a.report(ctx, running, n.api.MayReadLogs(ctx)) },
+		Downloads:       a.downloads,
+		Applications:    a.applications,
+		FetchRepository: a.fetchRepository,
+	})))
 	a.node.Store(n)
-	return n.run(ctx)
+	return n.run(running)
 }
 
 // readyNode returns the node, or errNotReady.
@@ -192,11 +194,16 @@ func (a *agent) readyNode() (*node, error) {
 	return nil, errNotReady
 }
 
-func (a *agent) report(ctx context.Context) control.Report {
+// report returns the status for a command. running is the context of the node.
+func (a *agent) report(ctx, running context.Context, withLogs bool) (r control.Report) {
 	if n := a.node.Load(); n != nil {
-		return n.fullReport(ctx)
+		r = n.fullReport(ctx, withLogs)
+	} else {
+		r = a.env.baseReport()
 	}
-	return a.env.baseReport()
+	r.Stopping = running.Err() != nil
+	r.Ready = r.Ready && !r.Stopping
+	return r
 }
 
 // snapshot writes a snapshot of the store.

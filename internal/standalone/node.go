@@ -17,7 +17,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor"
@@ -119,7 +118,6 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	}
 	n.notifier = newNotifier(env, n.monitor)
 	n.heartbeat = n.newHeartbeat()
-	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	if n.serviceManager, err = n.newServiceManager(); err != nil {
 		return nil, err
 	}

@@ -166,13 +166,12 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	return r
 }
 
-// fullReport is like [node.evaluatedReport], but also has log lines. Only the control socket serves it,
-// because its clients are allowed to read logs.
-func (n *node) fullReport(ctx context.Context) control.Report {
+// fullReport is like [node.evaluatedReport], but also has log lines if its reader may see them.
+func (n *node) fullReport(ctx context.Context, withLogs bool) control.Report {
 	// Cached results of admission are discarded, because the operator may have just changed a policy.
 	n.replacements.Expire()
 	r := n.evaluatedReport(ctx)
-	if r.Ready {
+	if r.Ready && withLogs {
 		n.addLogs(ctx, r.Problems)
 		n.addLogs(ctx, r.Warnings)
 	}

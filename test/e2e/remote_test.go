@@ -12,6 +12,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -139,4 +142,66 @@ func TestRemoteKubectl(t *testing.T) {
 	n.stopAgent()
 	up()
 	expect(ci, "refused", "get", "pods")
+}
+
+// TestRemoteCommands runs status, wait and history on another host, which has nothing but a kubeconfig.
+func TestRemoteCommands(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	s := gitserver.StartIn(t, string(w.host))
+	s.Commit("first", commitFiles{"web.yaml": server("web", readiness, "")})
+	// The node would not poll the repository again before the test ends.
+	n := w.startNode(t, "bindAddress: ["+hostAddress+"]", strings.Replace(overHTTPS(s, "ref: main"), "2s", "1h", 1))
+	files := t.TempDir()
+	account := func(user string, flags ...string) string {
+		file := filepath.Join(files, user)
+		n.holdfast(append([]string{"kubeconfig", "--user", user, "--file", file}, flags...)...)
+		return " --kubeconfig " + file
+	}
+	laptop := &node{t: t, root: filepath.Join(files, "absent"), netns: filepath.Base(string(w.lan))}
+
+	viewer := account("anna")
+	for _, command := range []string{"status", "wait --timeout 0", "history web"} {
+		laptop.wantResult(command+viewer, 1, `cannot get path "/holdfast/status"`, "api-access.md")
+	}
+	n.kubectl("create", "clusterrole", "status", "--verb=get", "--non-resource-url=/holdfast/status")
+	ci := account("ci", "--role", "status")
+	laptop.awaitOutput("status"+ci, "APPLICATION")
+
+	second := s.Commit("second", commitFiles{"web.yaml": server("web", readiness, "hostname: second")})
+	laptop.wantResult("wait --commit "+second+ci, 0, "web", "Good")
+	for command, code := range map[string]int{"history web -o json": 0, "wait web -o json": 0, "status web -o yaml": 0, "status --ready": 0, "history wbe": 1} {
+		n.eventually("both hosts print the same for "+command, func() error {
+			if diff := cmp.Diff(laptop.wantResult(command+ci, code), n.wantResult(command, code)); diff != "" {
+				return fmt.Errorf("(-remote +local):\n%s", diff)
+			}
+			return nil
+		})
+	}
+
+	// Only a user who may read logs gets their lines.
+	const logLine = "/absent: no such file"
+	crash := s.Commit("crash", commitFiles{"web.yaml": demoWorkload("Deployment", "web", recreate, demoImage, "cat, /absent", readiness, "")})
+	shown := laptop.wantResult("wait --commit "+crash+ci, 4, "RolledBack") + laptop.wantResult("status -o json"+ci, 4, "RolledBack")
+	if strings.Contains(shown, logLine) {
+		t.Errorf("a user without access to logs got a line:\n%s", shown)
+	}
+	n.kubectl("label", "clusterrole", "status", "rbac.authorization.k8s.io/aggregate-to-view=true")
+	laptop.awaitOutput("status"+viewer, logLine)
+
+	for _, request := range []string{"/store", "/down", "/applications/stop&name=web", "/repository/forget"} {
+		if out, err := n.tryKubectl("", "get", "--raw", "/holdfast/status?request="+request); err == nil || !strings.Contains(out, "BadRequest") {
+			t.Errorf("%s: got %q, want a rejection", request, out)
+		}
+	}
+	wipe := s.Commit("remove everything", commitFiles{"web.yaml": "# nothing\n"})
+	n.kubectl("get", "--raw", "/holdfast/status?request=/repository/fetch&confirm="+wipe)
+	laptop.wantResult("wait --commit "+wipe+ci, 4, "is rejected")
+
+	n.holdfast("kubeconfig", "--revoke", "anna")
+	laptop.awaitOutput("status"+viewer, "have expired or been revoked")
+	n.stopAgent()
+	for _, command := range []string{"status", "wait", "history web"} {
+		laptop.wantResult(command+ci, 3, "is not running")
+	}
 }

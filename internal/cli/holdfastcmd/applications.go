@@ -15,6 +15,9 @@ import (
 
 // connect returns a client of a node that runs.
 func connect(cmd *cobra.Command, g *global) (*control.Client, error) {
+	if g.isRemote() {
+		return connectRemote(cmd.Context(), g)
+	}
 	if err := cli.NeedRoot(cmd); err != nil {
 		return nil, err
 	}

@@ -35,5 +35,6 @@ worked.`,
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	g.addRemoteFlags(cmd)
 	return cmd
 }

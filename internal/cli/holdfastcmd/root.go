@@ -87,6 +87,8 @@ func exitCode(err error) int {
 // global has the flags that every command shares.
 type global struct {
 	rootDir string
+	// remote is zero unless the command has the flags of [global.addRemoteFlags], and one of them is given.
+	remote clusterFlags
 }
 
 func newCommand() *cobra.Command {

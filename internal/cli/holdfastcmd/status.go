@@ -39,6 +39,7 @@ or has errors, and 3 if it is not running.`,
 		Example: `  holdfast status
   holdfast status shop
   holdfast status --past   # what happened last night
+  holdfast status --kubeconfig edge-1.kubeconfig   # from another host
   holdfast status -o json | jq -r '.faults[].code'`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: g.completeApplication,
@@ -46,11 +47,7 @@ or has errors, and 3 if it is not running.`,
 			if len(args) > 0 && (ready || past) {
 				return errors.New("--ready and --past apply to the node, not to an application")
 			}
-			in, err := g.open()
-			if err != nil {
-				return &exitError{exitNotRunning, err}
-			}
-			report, err := fetchReport(cmd.Context(), in)
+			in, report, err := openReport(cmd.Context(), g)
 			if err != nil {
 				return err
 			}
@@ -81,11 +78,34 @@ or has errors, and 3 if it is not running.`,
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	g.addRemoteFlags(cmd)
 	cmd.Flags().BoolVar(&past, "past", false, "list the past problems, failed exits and revisions of the last week instead; they do not affect the exit code")
 	cmd.Flags().BoolVar(&ready, "ready", false, "print nothing, and exit with 0 if the node is ready, whatever its problems; for health checks")
 	cmd.MarkFlagsMutuallyExclusive("ready", "past")
 	cmd.MarkFlagsMutuallyExclusive("ready", "output")
 	return cmd
+}
+
+// openReport returns the report of the selected node, with its instance. A node on another host has the default one,
+// so that no remedy is adapted to this host.
+func openReport(ctx context.Context, g *global) (*instance.Instance, *control.Report, error) {
+	if !g.isRemote() {
+		in, err := g.open()
+		if err != nil {
+			return nil, nil, &exitError{exitNotRunning, err}
+		}
+		report, err := fetchReport(ctx, in)
+		return in, report, err
+	}
+
+	client, err := connectRemote(ctx, g)
+	if err != nil {
+		return nil, nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	report, err := client.Report(ctx)
+	return &instance.Instance{Root: instance.DefaultRoot}, report, err
 }
 
 func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Report, name string, format cli.Format) error {

@@ -39,7 +39,8 @@ The states are those of "holdfast status". The exit code is 0 if every applicati
 is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, and
 1 after another error, such as a later commit that has replaced the awaited one.`,
 		Example: `  cp shop.yaml /var/lib/holdfast/manifests && holdfast wait shop
-  holdfast wait --commit "$(git rev-parse HEAD)" --timeout 30m`,
+  holdfast wait --commit "$(git rev-parse HEAD)" --timeout 30m
+  holdfast wait --kubeconfig ci.kubeconfig shop   # from another host`,
 		ValidArgsFunction: g.completeApplications,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if cmd.Flags().Changed("commit") && !commitPrefix.MatchString(commit) {
@@ -60,6 +61,7 @@ is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, a
 	cmd.Flags().StringVar(&commit, "commit", "", "hash of the manifest repository's commit to wait for")
 	cli.DurationVar(cmd.Flags(), &timeout, "timeout", 15*time.Minute, "how long to wait; 0 means no limit")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	g.addRemoteFlags(cmd)
 	return cmd
 }
 

@@ -13,6 +13,8 @@
 //	POST /restart restarts the pod that the parameters namespace and name select
 //	POST /rollback returns the manifest in the parameter file to its last good version
 //	POST /replace-admin replaces the administrator's certificate
+//
+// The node's API serves a few of the requests to other hosts; see [RemoteHandler].
 package control
 
 import (
@@ -28,6 +30,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -186,15 +189,17 @@ var ErrNotRunning = errors.New("the node is not running")
 // agent exits without stopping the pods. The caller waits for the exit, and stops what is left.
 var ErrStopping = errors.New("the node is already stopping")
 
-// A Client talks to one control socket. Its methods may be called concurrently.
+// A Client talks to one node. Its methods may be called concurrently.
 type Client struct {
 	http http.Client
+	// remote sends the requests instead of http, unless it is nil.
+	remote func(ctx context.Context, request string) (io.ReadCloser, error)
 }
 
 // NewClient returns a client for the control socket at path.
 func NewClient(path string) *Client {
 	var d net.Dialer
-	return &Client{http.Client{Transport: &http.Transport{
+	return &Client{http: http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return d.DialContext(ctx, "unix", path)
@@ -268,6 +273,10 @@ func (c *Client) RestartPod(ctx context.Context, namespace, name string) error {
 
 // do sends a request and returns the body of a successful response. The caller must close the body.
 func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, error) {
+	if c.remote != nil {
+		request, _, _ := strings.Cut(path, "?")
+		return c.remote(ctx, request)
+	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://holdfast"+path, nil)
 	if err != nil {
 		return nil, err

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // An ApplicationList is the state of all applications at one time.
@@ -23,8 +25,12 @@ type applicationReporter interface {
 }
 
 // WatchApplications returns the applications as soon as their version differs from the given one, so at once
-// for "". Unlike [Client.Applications], it causes no scan of the sources.
+// for "". Unlike [Client.Applications], it causes no scan of the sources. A remote client polls, so it may
+// return the given version again.
 func (c *Client) WatchApplications(ctx context.Context, version string) (ApplicationList, error) {
+	if c.remote != nil && version != "" {
+		retry.Sleep(ctx, remoteWatchInterval)
+	}
 	return callApplications[ApplicationList](ctx, c, "watch", url.Values{"version": {version}})
 }
 

@@ -1,6 +1,6 @@
 // Package statusapi serves, through the embedded API, the state of a standalone node that no API
 // object has: its problems, sources and disks. Unlike the control socket, it is read-only and
-// subject to RBAC, so the dashboard needs only a kubeconfig.
+// subject to RBAC, so the dashboard, "holdfast status", "wait" and "history" need only a kubeconfig.
 package statusapi
 
 import (
@@ -71,10 +71,15 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 	}
 }
 
-// Handler serves the Status that get returns.
-func Handler(get func(context.Context) Status) http.Handler {
+// Handler serves the Status that get returns, and passes the requests of commands to a [control.RemoteHandler].
+// Both are at Path, so that one permission covers them.
+func Handler(get func(context.Context) Status, commands http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+Path, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has(control.RemoteParam) {
+			commands.ServeHTTP(w, r)
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(get(r.Context())) // fails only if the client has disconnected
 	})
