@@ -170,7 +170,9 @@ func (c *Controller) request(ctx context.Context, p *plan, image rollout.Image) 
 }
 
 func imageError(image rollout.Image, err error) error {
-	return &fetchError{problem: image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available"), pull: err}
+	problem := image.Document.Problem(manifest.ReasonImageUnavailable, image.Field, err.Error(), "correct the image or make it available")
+	problem.Image = image.Container.Image
+	return &fetchError{problem: problem, pull: err}
 }
 
 // observeImages compares the pins of the applied revision with what its pods run. A missing pin is taken from

@@ -45,6 +45,8 @@ type Problem struct {
 	Source string `json:"source,omitempty"`
 	// Pod names one of the affected pods, in the namespace of Object.
 	Pod string `json:"pod,omitempty"`
+	// Image is the image that cannot be pulled, as it is written. A notification names it, but omits Message.
+	Image string `json:"-"`
 
 	// Log and Text may contain secrets. A view fills them in, if its user may read them.
 	Log      Log    `json:"log,omitzero"`

@@ -87,6 +87,7 @@ func (g *Gate) Delay(edits map[manifest.Key]manifest.Edit) map[manifest.Key]*man
 		case p.err != nil:
 			delayed[key] = new(edit.New.Problem(manifest.ReasonImageUnavailable, p.failed.field, p.err.Error(),
 				"the previous version stays active; correct the image or make it available"))
+			delayed[key].Image = p.failed.container.Image
 		default: // the pull is in progress
 			delayed[key] = nil
 		}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/distribution/reference"
+
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -34,9 +36,13 @@ func subject(p health.Problem) string {
 	return named.String()
 }
 
-// describe returns a problem's subject, followed by its message if the message consists of measurements. Any
+// describe returns a problem's subject, followed by its image, or by a message that consists of measurements. Any
 // other message may quote a manifest, a URL or a container's output, and so may contain a secret.
 func describe(p health.Problem) string {
+	// An invalid name may be a URL with a password.
+	if _, err := reference.ParseNormalizedNamed(p.Image); err == nil {
+		return subject(p) + ": cannot pull image " + p.Image
+	}
 	if !slices.Contains(codesWithSafeMessage(), p.Code) {
 		return subject(p)
 	}

@@ -21,6 +21,19 @@ func TestSubjectNamesOnlyAHostDirectory(t *testing.T) {
 	}
 }
 
+func TestMessageNamesOnlyAValidImage(t *testing.T) {
+	for image, want := range map[string]string{
+		"nginx:1.277":                           "Pod shop/web: ImagePullFailed: cannot pull image nginx:1.277",
+		"https://anna:hunter2@example.com/shop": "Pod shop/web: ImagePullFailed",
+		"":                                      "Pod shop/web: ImagePullFailed",
+	} {
+		p := health.Problem{Code: health.ImagePullFailed, Object: health.Pod("shop", "web"), Image: image, Message: "hunter2"}
+		if got := describe(p); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestOneNamespaceHidesNoOtherProblem(t *testing.T) {
 	problems := []health.Problem{{Code: health.CrashLoop, Object: health.Pod("shop", "db"), Confirmed: true}}
 	for i := range 2 * maxQueued {

@@ -75,7 +75,8 @@ func (e *evaluation) waitingContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ hea
 			hint += ownImageHint
 		}
 		p.Code = health.ImagePullFailed
-		p.Message = cause + ": cannot pull image " + e.withLoadedVersions(imageOf(pod, s))
+		p.Image = imageOf(pod, s)
+		p.Message = cause + ": cannot pull image " + e.withLoadedVersions(p.Image)
 		p.Hint = hint
 	case w.Reason == reason.CreateContainerConfigError && reason.IsMayRunAsRoot(w.Message):
 		p.Hint = "set securityContext.runAsUser to a number other than 0, or remove runAsNonRoot"

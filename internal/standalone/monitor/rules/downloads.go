@@ -35,6 +35,7 @@ func (e *evaluation) downloadProblems(others []health.Problem) []health.Problem 
 			}
 			p.Severity = health.Warning
 			p.Since = d.Started
+			p.Image = d.Image
 			p.Message = "the registry has not responded: waiting for image " + e.withLoadedVersions(d.Image)
 			p.Hint = "check the image's name and tag, and that this host reaches the registry" + ownImageHint
 			problems = append(problems, p)
