@@ -31,6 +31,7 @@ func newServerGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer *
 		AccessReview:    e.Client.SubjectAccessReviews,
 		Node:            e.NodeName,
 		Pods:            pods.loop,
+		PodsKnown:       pods.loop.Synced(),
 		Statuses:        e.runtime.cache,
 		Relist:          e.runtime.pleg,
 		Runtime:         e.runtime.client,

@@ -110,12 +110,14 @@ type Config struct {
 	// credentials were revoked, which a cached token review does not show.
 	Admit func(*http.Request, delegatedauth.User) bool
 
-	Node     string // the Node against which requests are authorized
-	Pods     pods
-	Statuses statuses
-	Relist   relist
-	Runtime  runtime
-	LogDir   string // container logs are read only below this directory
+	Node string // the Node against which requests are authorized
+	Pods pods
+	// PodsKnown is closed once Pods has the pods of every source. If it is nil, they are known from the start.
+	PodsKnown <-chan struct{}
+	Statuses  statuses
+	Relist    relist
+	Runtime   runtime
+	LogDir    string // container logs are read only below this directory
 	// StreamingCAFile verifies the runtime's streaming server, if that uses TLS. It is read for each session, because
 	// the runtime may start later. Default: the host's CAs.
 	StreamingCAFile string

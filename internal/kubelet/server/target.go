@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// firstStatusTimeout is how long a request waits for its pod's first status. After a kubelet restart,
-// running containers may not have been inspected yet.
+// firstStatusTimeout is how long a request waits for its pod and the pod's first status. After a kubelet restart,
+// the pods may not have been listed yet, nor their running containers inspected.
 const firstStatusTimeout = 30 * time.Second
 
 // A target is the pod, and usually the container, that a request addresses.
@@ -40,7 +40,16 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		return target{}, false
 	}
 
+	ctx, cancel := context.WithTimeout(r.Context(), firstStatusTimeout)
+	defer cancel()
 	pod, ok := s.cfg.Pods.PodByName(namespace, name)
+	if !ok && s.cfg.PodsKnown != nil {
+		select {
+		case <-s.cfg.PodsKnown:
+		case <-ctx.Done():
+		}
+		pod, ok = s.cfg.Pods.PodByName(namespace, name)
+	}
 	uid := types.UID(r.PathValue("uid"))
 	otherInstance := ok && uid != "" && uid != pod.UID
 	if !ok || otherInstance {
@@ -52,8 +61,6 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		return target{}, false
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), firstStatusTimeout)
-	defer cancel()
 	// Any status is newer than the zero time. After an error, the last known status serves, unless it is empty.
 	status, err := s.cfg.Statuses.GetNewerThan(ctx, pod.UID, time.Time{})
 	if err != nil && len(status.Containers) == 0 && len(status.Sandboxes) == 0 {

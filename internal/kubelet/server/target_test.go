@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,6 +48,30 @@ func TestRequestBeforeTheFirstInspection(t *testing.T) {
 					t.Errorf("got %d %q, want %d %q", w.Code, w.Body, tt.code, tt.says)
 				}
 			})
+		})
+	}
+}
+
+// A kubelet that has just started serves requests before its sources have listed their pods.
+func TestRequestBeforeThePodsAreKnown(t *testing.T) {
+	for pod, want := range map[string]int{"web": http.StatusOK, "other": http.StatusNotFound} {
+		synctest.Test(t, func(t *testing.T) {
+			cache, node, known := observed.NewCache(), &fakeNode{}, make(chan struct{})
+			cache.UpdateTime(time.Now())
+			s := &Server{cfg: Config{Pods: node, PodsKnown: known, Statuses: cache}}
+			mux := http.NewServeMux()
+			mux.HandleFunc("/{namespace}/{pod}/{container}", func(w http.ResponseWriter, r *http.Request) { s.find(w, r) })
+			w := httptest.NewRecorder()
+			var request sync.WaitGroup
+			request.Go(func() { mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/default/"+pod+"/app", nil)) })
+
+			synctest.Wait()
+			node.pods = []*v1.Pod{podNamed("web", "u1")}
+			close(known)
+			request.Wait()
+			if w.Code != want {
+				t.Errorf("%s: got %d %q, want %d", pod, w.Code, w.Body, want)
+			}
 		})
 	}
 }
