@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
+	"github.com/holdfast-dev/holdfast/internal/kube/route"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -539,9 +540,8 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 				hosts.Insert(rule.Host)
 			}
 		case *unstructured.Unstructured:
-			if d.Key.Kind == "HTTPRoute" {
-				names, _, _ := unstructured.NestedStringSlice(obj.Object, "spec", "hostnames")
-				hosts.Insert(names...)
+			if route.Is(d.Key.Group, d.Key.Kind) {
+				hosts.Insert(route.Parse(d.Written).Hosts...)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -34,4 +35,25 @@ func TestIngress(t *testing.T) {
 		t.Errorf("an unknown host: got %v, want 404", err)
 	}
 	n.eventually("the Ingress has the host's address", func() error { return containsAll(n.kubectl("get", "ingress", "sites"), hostAddress) })
+
+	n.subtest("an ExternalName", func(t *testing.T) {
+		w.lan.serveHTTP(t, lanAddress+":9000", "appliance")
+		n.applyService("nas", "type: ExternalName, externalName: example.test, ports: [{port: 9000}]")
+		n.kubectl("create", "ingress", "nas", "--rule", "nas.example.com/*=nas:9000")
+		const flag = "--providers.kubernetesIngress.allowExternalNameServices=true"
+		n.eventually("the Ingress is reported", n.hasWarning("Ingress default/nas: Service nas has the type ExternalName", flag))
+		if _, err := w.lan.getURL(hostAddress+":80", "http://nas.example.com/"); err == nil || containsAll(err.Error(), "404") != nil {
+			t.Errorf("got %v, want 404", err)
+		}
+
+		n.kubectl("patch", "deployment", "traefik", "-n", "traefik", "--type", "json",
+			"-p", `[{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "`+flag+`"}]`)
+		n.eventually("the remedy works", func() error {
+			body, err := w.lan.getURL(hostAddress+":80", "http://nas.example.com/")
+			return errors.Join(err, containsAll(body, "appliance"))
+		})
+		if problems := n.problems(); health.Has(problems, health.IngressServiceMissing) {
+			t.Errorf("got %v, want no warning of the Ingress", problems)
+		}
+	})
 }

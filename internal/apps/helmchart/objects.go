@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/route"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -124,7 +125,7 @@ func (r *round) loadObjects(ctx context.Context, op *operation, objects *objectS
 }
 
 func isInSummary(key manifest.Key) bool {
-	return rollout.IsWorkload(key) || slices.Contains([]string{claimKind, "Service", "Ingress", "HTTPRoute"}, key.Kind)
+	return rollout.IsWorkload(key) || route.Is(key.Group, key.Kind) || slices.Contains([]string{claimKind, "Service", "Ingress"}, key.Kind)
 }
 
 func (s *objectState) backoffLeft(now time.Time) time.Duration {

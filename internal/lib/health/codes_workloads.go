@@ -52,7 +52,7 @@ const (
 	RenewalOverdue Code = "RenewalOverdue"
 	// IngressWithoutController means that no ingress controller serves an Ingress.
 	IngressWithoutController Code = "IngressWithoutController"
-	// IngressServiceMissing means that an Ingress leads to a Service that does not exist, or to a port that the Service does not have.
+	// IngressServiceMissing means that an Ingress, HTTPRoute or IngressRoute leads to a Service that does not exist or that Traefik ignores, or to a port that the Service does not have.
 	IngressServiceMissing Code = "IngressServiceMissing"
 	// IngressCertificateMissing means that the TLS Secret of an Ingress does not exist, or has no certificate.
 	IngressCertificateMissing Code = "IngressCertificateMissing"

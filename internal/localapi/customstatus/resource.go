@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/route"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -38,6 +39,9 @@ type Resource struct {
 	Renewal time.Time
 	// Secret is where such a Certificate is stored.
 	Secret health.Object
+
+	// Route is set for a route. Since is then the time of its creation.
+	Route *route.Route
 }
 
 // stored contains the fields of an object that this package reads.
@@ -94,6 +98,11 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		r.Pending = true
 		r.Cause = "its deletion waits for the finalizer " + strings.Join(meta.Finalizers, ", ")
 		r.Since = parseTime(meta.DeletionTimestamp)
+		return r, true
+	}
+	if route.Is(resource.Group, object.Kind) {
+		r.Route = new(route.Parse(data))
+		r.Since = parseTime(meta.CreationTimestamp)
 		return r, true
 	}
 	if r.Type == "certificates.cert-manager.io" {

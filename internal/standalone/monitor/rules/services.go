@@ -1,23 +1,18 @@
 package rules
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
-	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
@@ -158,80 +153,4 @@ func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []health.Prob
 		}
 	}
 	return problems
-}
-
-func (e *evaluation) ingressProblems() []health.Problem {
-	var classes []networkingv1.IngressClass
-	for _, class := range e.IngressClasses {
-		classes = append(classes, *class)
-	}
-	var problems []health.Problem
-	for _, i := range e.Ingresses {
-		if cause, hint := advice.Ingress(i.Name, i.Spec.IngressClassName, classes); cause != "" {
-			problems = append(problems, health.Problem{
-				Code: health.IngressWithoutController, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
-				Message: cause, Hint: hint,
-			})
-		}
-		problems = append(problems, e.missingBackends(i)...)
-	}
-	return problems
-}
-
-// missingBackends reports the Services that an Ingress leads to and that do not exist, and the ports that they lack.
-func (e *evaluation) missingBackends(i *networkingv1.Ingress) []health.Problem {
-	// Without any Service, the dashboard's user may just lack the permission to list them.
-	if len(e.Services) == 0 || e.Now.Sub(i.CreationTimestamp.Time) < applyGrace {
-		return nil
-	}
-	services, ports := sets.New[string](), sets.New[string]()
-	for _, b := range backendServices(i) {
-		found := slices.IndexFunc(e.Services, func(s *v1.Service) bool { return s.Namespace == i.Namespace && s.Name == b.Name })
-		if found < 0 {
-			services.Insert(b.Name)
-		} else if lacksPort(e.Services[found], b.Port) {
-			ports.Insert(fmt.Sprintf("Service %s has no port %s", b.Name, cmp.Or(b.Port.Name, fmt.Sprint(b.Port.Number))))
-		}
-	}
-
-	causes, hint := sets.List(ports), shellword.Remedyf("set the port in the Ingress's backend to the port or the name of an entry in the Service's spec.ports")
-	if services.Len() > 0 {
-		causes = slices.Insert(causes, 0, "its namespace has no Service named "+strings.Join(sets.List(services), " or "))
-		hint = "correct the name in the Ingress's backend, or create the Service"
-	}
-	if len(causes) == 0 {
-		return nil
-	}
-	return []health.Problem{{
-		Code: health.IngressServiceMissing, Severity: health.Warning, Object: workloads.Ref("Ingress", i),
-		Message: strings.Join(causes, ", and "), Hint: hint,
-	}}
-}
-
-// lacksPort reports whether a Service does not have the port of a backend. An ExternalName passes any number on.
-func lacksPort(s *v1.Service, port networkingv1.ServiceBackendPort) bool {
-	if s.Spec.Type == v1.ServiceTypeExternalName && port.Name == "" {
-		return false
-	}
-	return !slices.ContainsFunc(s.Spec.Ports, func(p v1.ServicePort) bool {
-		return p.Port == port.Number || (port.Name != "" && p.Name == port.Name)
-	})
-}
-
-// backendServices returns the Services that an Ingress leads to.
-func backendServices(i *networkingv1.Ingress) []*networkingv1.IngressServiceBackend {
-	var all []*networkingv1.IngressServiceBackend
-	add := func(b *networkingv1.IngressBackend) {
-		// With this port, AWS's controller reads the name as that of an annotation.
-		if b != nil && b.Service != nil && b.Service.Port.Name != "use-annotation" {
-			all = append(all, b.Service)
-		}
-	}
-	add(i.Spec.DefaultBackend)
-	for _, rule := range i.Spec.Rules {
-		for _, path := range ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
-			add(&path.Backend)
-		}
-	}
-	return all
 }
