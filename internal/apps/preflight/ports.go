@@ -26,9 +26,13 @@ func (r *run) checkPorts(ctx context.Context) error {
 	inReturn := releasedInReturn(released, r.PortWaits)
 	report := func(conflicts []hostport.Conflict, add func(d manifest.Document, message string, remedy shellword.Remedy)) {
 		for _, conflict := range conflicts {
+			remedy := shellword.Remedyf("choose another port, or free this one")
+			if conflict.IsService() && conflict.Holder.Kind == "Service" {
+				remedy = hostport.ShareRemedy
+			}
 			for _, d := range r.After {
 				if rollout.ObjectOf(d.Key) == conflict.Owner && !conflict.EndsWith(inReturn) {
-					add(d, conflict.Error(), "choose another port, or free this one")
+					add(d, conflict.Error(), remedy)
 				}
 			}
 		}

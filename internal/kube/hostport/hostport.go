@@ -84,6 +84,15 @@ func (r Request) Displaces(holder Request) bool {
 	return r.Overlaps(holder.Port) && !r.HasSameBackends(holder) && !canShare
 }
 
+// MayShare reports whether r is of a Service that requests one address, and holder of a Service on all addresses. The
+// holder then leaves that address to r, unless it is the node's own.
+func (r Request) MayShare(holder Request) bool {
+	return r.IsService() && !r.IsWildcard() && holder.IsService() && holder.IsWildcard()
+}
+
+// ShareRemedy is the remedy for a LoadBalancer whose port another Service has.
+const ShareRemedy = "choose another port; or, to share this one, add a further address to the host, and request it in this Service's spec.loadBalancerIP"
+
 // OfPod returns the requests of a pod, or of the pod template of owner.
 func OfPod(owner health.Object, podLabels labels.Set, spec *v1.PodSpec) []Request {
 	sidecars := slices.DeleteFunc(slices.Clone(spec.InitContainers), func(c v1.Container) bool { return c.RestartPolicy == nil })

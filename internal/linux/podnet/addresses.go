@@ -1,6 +1,7 @@
 package podnet
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -10,9 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HostAddresses returns the host's addresses of one family, sorted. external are the addresses by
+// HostAddresses returns the host's addresses of one family. external are the addresses by
 // which other hosts reach this host: those of the interfaces with a default route. If there is no
 // default route, they are those of the interfaces that are up and not a bridge.
+//
+// The first external address is the host's own: on the preferred interface, one from DHCP or a router if there is
+// any, and else the oldest. So adding an address does not change it. All other addresses are sorted.
 func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	family := netlink.FAMILY_V4
 	if ipv6 {
@@ -30,18 +34,27 @@ func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("list addresses: %w", err)
 	}
+	if ipv6 {
+		slices.Reverse(addrs) // The kernel lists IPv6 addresses from the newest.
+	}
+	slices.SortStableFunc(addrs, func(a, b netlink.Addr) int {
+		byInterface := cmp.Compare(slices.Index(uplinks, a.LinkIndex), slices.Index(uplinks, b.LinkIndex))
+		return cmp.Or(byInterface, cmp.Compare(a.Flags&unix.IFA_F_PERMANENT, b.Flags&unix.IFA_F_PERMANENT))
+	})
 	for _, a := range addrs {
 		addr, _ := netip.AddrFromSlice(a.IP)
 		addr = addr.Unmap()
 		all = append(all, addr)
 		temporary := ipv6 && a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) != 0
-		if addr.IsGlobalUnicast() && !temporary && slices.Contains(uplinks, a.LinkIndex) {
+		if addr.IsGlobalUnicast() && !temporary && slices.Contains(uplinks, a.LinkIndex) && !slices.Contains(external, addr) {
 			external = append(external, addr)
 		}
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
-	slices.SortFunc(external, netip.Addr.Compare)
-	return slices.Compact(all), slices.Compact(external), nil
+	if len(external) > 0 {
+		slices.SortFunc(external[1:], netip.Addr.Compare)
+	}
+	return slices.Compact(all), external, nil
 }
 
 // activeInterfaces returns the indexes of the interfaces that are up and not a bridge. Its cost grows

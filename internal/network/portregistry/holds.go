@@ -62,7 +62,7 @@ func conflicts(holds []Hold, requests []hostport.Request) []hostport.Conflict {
 	var all []hostport.Conflict
 	for _, r := range ungranted(holds, requests) {
 		for _, h := range holds {
-			if yields := h.Borrowed && r.HostNetwork; !yields && r.Displaces(h.Request) {
+			if yields := h.Borrowed && r.HostNetwork; !yields && r.Displaces(h.Request) && !sharesPort(r, h) {
 				all = append(all, hostport.Conflict{Request: r, Holder: h.Owner})
 			}
 		}

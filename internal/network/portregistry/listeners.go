@@ -52,3 +52,12 @@ func findListener(port hostport.Port) (l podnet.Listener, found bool, err error)
 	}
 	return l, false, nil
 }
+
+// sharesPort reports whether the holder of a port leaves it to a request for a further address of the host.
+func sharesPort(r hostport.Request, h Hold) bool {
+	if !r.MayShare(h.Request) {
+		return false
+	}
+	_, published, _ := podnet.HostAddresses(r.Addr.Is6()) // After an error, the Service proxy decides alone.
+	return slices.Index(published, r.Addr) != 0
+}

@@ -40,7 +40,9 @@ type conflict struct {
 	loadBalancer bool
 	// noAddress is set if the host lacks the address that the Service requests. Otherwise the port is in use.
 	noAddress bool
-	message   string
+	// withService is set if another Service has the port.
+	withService bool
+	message     string
 }
 
 // An assignment is the result of bind.
@@ -59,7 +61,7 @@ type assignment struct {
 // A port stays with its holder. A free port goes to the oldest Service, unless an occupant has it: a nat rule
 // would silently capture the occupant's traffic, that of the host's SSH server for example. If the occupant has
 // only an address that clients do not use, as systemd-resolved has 127.0.0.53, the Service is served on the
-// other addresses.
+// other addresses. A Service on all addresses leaves a further address of the host to a Service that requests it.
 func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold, withholds func(*servicePort, exposure) bool) (assignment, []portregistry.Hold) {
 	b := binder{
 		host: host, network: network, holds: holds, index: portregistry.NewIndex(holds),
@@ -77,9 +79,14 @@ func bind(ports []*servicePort, host *hostState, network Network, holds []portre
 
 	var granted []candidate
 	for _, c := range candidates {
-		isNext, borrows := b.bind(c)
+		lender := b.lender(c)
+		isNext, borrows := b.bind(c, lender)
 		isOfHost := !c.addr.IsValid() || slices.Contains(host.addresses, c.addr)
 		switch {
+		case isNext && lender >= 0:
+			// The hold goes ahead of the lender's, which covers the same address.
+			c.rank, c.hold.Borrowed = 0, borrows || c.hold.Borrowed
+			granted = slices.Insert(granted, 0, c)
 		case c.held:
 			granted = append(granted, c)
 		case isNext && isOfHost:
@@ -104,9 +111,27 @@ type binder struct {
 	bound map[frontend]int
 }
 
-// bind adds a binding or a conflict for a candidate. isNext is whether no Service or pod stands in its way, and
-// borrows whether software that the node does not manage had the port first.
-func (b *binder) bind(c candidate) (isNext, borrows bool) {
+// lender returns the position of another Service's binding on all addresses that can do without the address of a
+// candidate, or -1.
+func (b *binder) lender(c candidate) int {
+	i, isBound := b.bound[frontend{protocol: c.protocol, port: c.port}]
+	if !isBound || b.bindings[i].target == c.target || !b.isFurther(c.addr) {
+		return -1
+	}
+	if left := without(b.host.published, b.bindings[i].except); slices.Equal(left, []netip.Addr{c.addr}) {
+		return -1
+	}
+	return i
+}
+
+// isFurther reports whether the host has an address, and the Node's status does not.
+func (b *binder) isFurther(addr netip.Addr) bool {
+	return slices.Contains(b.host.addresses, addr) && slices.Index(b.host.published, addr) != 0 && addr != b.network.gateway()
+}
+
+// bind adds a binding or a conflict for a candidate, given the result of [binder.lender]. isNext is whether no Service
+// or pod stands in its way, and borrows whether software that the node does not manage had the port first.
+func (b *binder) bind(c candidate, lender int) (isNext, borrows bool) {
 	if requestsAddress := c.loadBalancer && c.addr.IsValid(); requestsAddress && !slices.Contains(b.host.addresses, c.addr) {
 		message := fmt.Sprintf("the requested address %s is not an address of the host", c.addr)
 		b.conflicts = append(b.conflicts, conflict{service: c.target.service, loadBalancer: true, noAddress: true, message: message})
@@ -126,12 +151,15 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 	}
 
 	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network)}
-	service, ofServices := next.checkServices(b.overlapping(c.frontend), b.host)
+	earlier := slices.DeleteFunc(b.overlapping(c.frontend), func(o binding) bool { return lender >= 0 && !o.addr.IsValid() })
+	service, ofServices := next.checkServices(earlier, b.host)
 	holder, ofHolders := next.checkOccupants(holders, b.host, b.network.gateway())
 	software, ofSoftware := next.checkOccupants(foreign, b.host, b.network.gateway())
 	switch {
 	case service != "" || holder != "":
-		b.conflicts = append(b.conflicts, b.conflict(c, "is already used by "+cmp.Or(service, holder)))
+		found := b.conflict(c, "is already used by "+cmp.Or(service, holder))
+		found.withService = service != ""
+		b.conflicts = append(b.conflicts, found)
 		return false, false
 	case software != "" && !c.isFirm():
 		b.conflicts = append(b.conflicts, b.conflict(c, "is already used by "+software))
@@ -140,6 +168,9 @@ func (b *binder) bind(c candidate) (isNext, borrows bool) {
 		b.shadowed = append(b.shadowed, b.conflict(c, "stays with the Service, so no traffic reaches "+software))
 	}
 
+	if lender >= 0 {
+		b.bindings[lender].except = append(b.bindings[lender].except, c.addr)
+	}
 	next.except = slices.Concat(ofServices, ofHolders, ofSoftware)
 	slices.SortFunc(next.except, netip.Addr.Compare)
 	next.except = slices.Compact(next.except)

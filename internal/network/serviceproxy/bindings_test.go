@@ -3,11 +3,13 @@ package serviceproxy
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 )
 
 // tcp returns a frontend. An empty address stands for all of the host's.
@@ -76,6 +78,44 @@ func TestBindAfterAnotherService(t *testing.T) {
 		}
 		if got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+// A Service keeps the further address that a holder has left to it, whatever that holder requests later.
+func TestFurtherAddressStaysWithItsService(t *testing.T) {
+	const own, further = "192.0.2.2", "192.0.2.3"
+	addresses := []netip.Addr{netip.MustParseAddr(own), netip.MustParseAddr(further)}
+	host := &hostState{addresses: addresses, published: addresses}
+	port := func(name, address string) *servicePort {
+		p := &servicePort{exposures: []exposure{{frontend: tcp(address, 80)}}}
+		p.service.Name = name
+		return p
+	}
+
+	var holds []portregistry.Hold
+	for _, step := range []struct {
+		name  string
+		ports []*servicePort
+		want  string
+	}{
+		{"the holder", []*servicePort{port("a", "")}, "a"},
+		{"the holder is stopped", []*servicePort{port("b", further), port("c", own)}, "b"},
+		{"the holder returns", []*servicePort{port("a", ""), port("b", further)}, "a b"},
+		{"the holder requests the further address", []*servicePort{port("a", further), port("b", further)}, "b"},
+		{"the next sync", []*servicePort{port("a", further), port("b", further)}, "b"},
+	} {
+		var result assignment
+		result, holds = bind(step.ports, host, testNetwork, holds, Config{}.withholds)
+		for i := range holds {
+			holds[i].Application = holds[i].Owner.Name
+		}
+		var served []string
+		for _, b := range result.bindings {
+			served = append(served, b.target.service.Name)
+		}
+		if got := strings.Join(served, " "); got != step.want {
+			t.Fatalf("%s: got %q served, want %q", step.name, got, step.want)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func (b *binder) rivals(c candidate) (occupants []occupant, hostNetwork bool) {
 	}
 	for _, i := range b.index.At(c.hold.Port) {
 		h := b.holds[i]
-		if !h.Overlaps(c.hold.Port) || h.HasSameBackends(c.hold.Request) {
+		if !h.Overlaps(c.hold.Port) || h.HasSameBackends(c.hold.Request) || (c.hold.MayShare(h.Request) && b.isFurther(c.addr)) {
 			continue
 		}
 		isAwaited := h.Application != "" && !b.hasCandidate[i]

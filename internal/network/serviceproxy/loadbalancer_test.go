@@ -69,8 +69,20 @@ func TestServicesOnOnePort(t *testing.T) {
 	}{
 		{"an address each", []string{pinned("192.0.2.2"), metalLB}, Config{}, []string{"svc0 on 192.0.2.2 but []", "svc1 on 192.0.2.3 but []", "map[ns/svc0:[192.0.2.2] ns/svc1:[192.0.2.3]]"}},
 		{"the same address", []string{pinned("192.0.2.3"), metalLB}, Config{}, []string{"svc0 on 192.0.2.3 but []", taken, "map[ns/svc0:[192.0.2.3] ns/svc1:[]]"}},
-		{"pinned after all addresses", []string{"", pinned("192.0.2.3")}, Config{}, []string{"svc0 on all but []", taken + " on all addresses", "map[ns/svc0:[192.0.2.2 192.0.2.3] ns/svc1:[]]"}},
-		{"external IP after all addresses", []string{"", external("192.0.2.3")}, Config{}, []string{"svc0 on all but []", taken + " on all addresses", "map[ns/svc0:[192.0.2.2 192.0.2.3]]"}},
+		{"a further address after all", []string{"", pinned("192.0.2.3")}, Config{}, []string{"svc0 on all but [192.0.2.3]", "svc1 on 192.0.2.3 but []", "map[ns/svc0:[192.0.2.2] ns/svc1:[192.0.2.3]]"}},
+		{"external IP after all addresses", []string{"", external("192.0.2.3")}, Config{}, []string{"svc0 on all but [192.0.2.3]", "svc1 on 192.0.2.3 but []", "map[ns/svc0:[192.0.2.2]]"}},
+		{
+			"the node's own address after all",
+			[]string{"", pinned("192.0.2.2")},
+			Config{},
+			[]string{"svc0 on all but []", "svc1: TCP port 80 of 192.0.2.2 is already used by Service ns/svc0 on all addresses", "map[ns/svc0:[192.0.2.2 192.0.2.3] ns/svc1:[]]"},
+		},
+		{
+			"the holder's last address",
+			[]string{external("192.0.2.2"), "", external("192.0.2.3")},
+			Config{},
+			[]string{"svc0 on 192.0.2.2 but []", "svc1 on all but [192.0.2.2]", "svc2: TCP port 80 of 192.0.2.3 is already used by Service ns/svc1 on all addresses", "map[ns/svc1:[192.0.2.3]]"},
+		},
 		{"external IP elsewhere", []string{"", external("203.0.113.1")}, Config{}, []string{"svc0 on all but []", "svc1 on 203.0.113.1 but []", "map[ns/svc0:[192.0.2.2 192.0.2.3]]"}},
 		{"all addresses after pinned", []string{pinned("192.0.2.3"), ""}, Config{}, []string{"svc0 on 192.0.2.3 but []", "svc1 on all but [192.0.2.3]", "map[ns/svc0:[192.0.2.3] ns/svc1:[192.0.2.2]]"}},
 		{

@@ -7,6 +7,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -70,6 +71,9 @@ func (c conflict) problem() health.Problem {
 	p := health.Problem{
 		Code: health.ServicePortInUse, Severity: health.Error, Object: health.Object{Kind: "Service", Namespace: c.service.Namespace, Name: c.service.Name},
 		Message: c.message, Hint: "free the port or choose another",
+	}
+	if c.loadBalancer && c.withService {
+		p.Hint = hostport.ShareRemedy
 	}
 	if c.noAddress {
 		p.Code = health.LoadBalancerIPUnavailable
