@@ -33,7 +33,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
-	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 	"github.com/holdfast-dev/holdfast/internal/network"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -257,12 +256,7 @@ func dirWarnings(set manifestdir.Set) []health.Problem {
 			Message: fmt.Sprintf("git is in the middle of a %s in the manifest directory, so nothing is pruned", git.Name),
 		})
 	}
-	for _, d := range set.Documents {
-		warnings = append(warnings, manifest.CheckCapabilities(d)...)
-		warnings = append(warnings, podgates.Warnings(d)...)
-		warnings = append(warnings, pitfalls.GeneratedVariables(d)...)
-	}
-	return warnings
+	return append(warnings, pitfalls.Ineffective(set.Documents)...)
 }
 
 // publishURL passes the manifest URL's documents to the kubelet.

@@ -55,6 +55,9 @@ func (d *decoder) report(line, col int, reason Reason, path, message, suggestion
 	if d.isConfidential(path) {
 		path = withoutMalformedKey(path)
 	}
+	if variable.MatchString(message) {
+		suggestion, hint = "", variableHint
+	}
 	*problems = append(*problems, Problem{
 		Line: line, Column: col, Reason: reason,
 		Object: d.key.object(),

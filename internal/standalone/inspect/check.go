@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/localapi/podgates"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -102,30 +101,16 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		paths = nil
 	}
 	apps, nameWarnings := groupAsNode(set, paths, layout{manifestDir: cfg.ManifestDir, active: active})
-	result := control.Check{
+	return control.Check{
 		Documents: len(set.Documents) - len(invalid) - skipped,
 		Skipped:   skipped,
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
-		Warnings:  slices.Concat(pitfalls.Find(set.Documents), nameWarnings),
+		Warnings:  slices.Concat(pitfalls.Ineffective(set.Documents), pitfalls.Find(set.Documents), nameWarnings),
 		Ignored:   ignoredFiles(set.Ignored),
 
 		Applications: describeGroups(apps),
-	}
-	// Capabilities that have no effect are errors here. A node only warns of them, because it must not stop
-	// what runs.
-	for _, d := range set.Documents {
-		result.Warnings = append(result.Warnings, podgates.Warnings(d)...)
-		ineffective := manifest.CheckCapabilities(d)
-		if len(ineffective) > 0 && invalid[d.Key] == nil {
-			result.Documents--
-		}
-		for _, p := range ineffective {
-			p.Severity = health.Error
-			result.Problems = append(result.Problems, p)
-		}
-	}
-	return result, nil
+	}, nil
 }
 
 // DocumentCheck returns the function that checks each document in the manifest directory. kubeletCheck is

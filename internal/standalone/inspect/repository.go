@@ -13,9 +13,6 @@ import (
 func CheckRevision(checkout gitrepo.Checkout, parser *manifest.Parser, check func(manifest.Document) []manifest.Problem) (manifestdir.Set, error) {
 	checkSet := func(docs []manifest.Document) map[manifest.Key][]manifest.Problem {
 		invalid, _ := checkApplicable(docs, nil, true)
-		for _, d := range docs {
-			invalid[d.Key] = append(invalid[d.Key], manifest.CheckCapabilities(d)...)
-		}
 		return invalid
 	}
 	return checkout.Read(manifestdir.ReadConfig{Parser: parser, Check: check, CheckSet: checkSet, Kustomize: kustomize.Build})

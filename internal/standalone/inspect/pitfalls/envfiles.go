@@ -18,9 +18,9 @@ import (
 
 var variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
-// GeneratedVariables warns of the variables in a generated ConfigMap or Secret whose values have quotes, a comment
+// generatedVariables warns of the variables in a generated ConfigMap or Secret whose values have quotes, a comment
 // or spaces around them. Compose removes those from the lines of a .env file, and kustomize does not.
-func GeneratedVariables(d manifest.Document) []health.Problem {
+func generatedVariables(d manifest.Document) []health.Problem {
 	if !manifestdir.IsKustomization(d.File) {
 		return nil
 	}

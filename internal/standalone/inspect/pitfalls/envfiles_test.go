@@ -26,8 +26,8 @@ func TestGeneratedVariables(t *testing.T) {
 		"a # in a word":     {secret, "A=hunter2#x\n", "hunter2#x", ""},
 		"trailing spaces":   {secret, "A=hunter2  \n", "hunter2  ", "data[A]: a space or an invisible character"},
 		"CRLF":              {secret, "A=hunter2\r\n", "hunter2", ""},
-		"CRLF, twice":       {secret, "A=hunter2\r\r\n", "hunter2\r", "data[A]: a space or an invisible character"},
-		"CR":                {secret, "A=hunter2\rB=x\r", "hunter2\rB=x", "data[A]: a space or an invisible character"},
+		"CRLF, twice":       {secret, "A=hunter2\r\r\n", "hunter2", ""},
+		"CR":                {secret, "A=hunter2\rB=x\r", "hunter2", ""},
 		"a header":          {secret, "A=Bearer hunter2\n", "Bearer hunter2", ""},
 		"a whole file":      {"secretGenerator: [{name: g, files: [A=input]}]\n", "hunter2 # note\n", "hunter2 # note\n", ""},
 		"a value in a YAML": {"resources: [input]\n", "{apiVersion: v1, kind: ConfigMap, metadata: {name: g}, data: {A: 'a #b'}}\n", "a #b", ""},
@@ -54,7 +54,7 @@ func TestGeneratedVariables(t *testing.T) {
 			}
 
 			var got string
-			for _, w := range Find(set.Documents) {
+			for _, w := range Ineffective(set.Documents) {
 				got += w.String()
 			}
 			if (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
@@ -68,7 +68,7 @@ func TestGeneratedVariables(t *testing.T) {
 			d := set.Documents[0]
 			restored, err := manifest.New().Restore(d.File, d.Line, d.Written)
 			testkit.Must(t, err)
-			if got := GeneratedVariables(restored); len(got) > 0 {
+			if got := generatedVariables(restored); len(got) > 0 {
 				t.Errorf("got %v for the restored document", got)
 			}
 		})

@@ -15,6 +15,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
@@ -36,7 +38,6 @@ func Find(docs []manifest.Document) []health.Problem {
 	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs), writers.Predict(docs))
 	for _, d := range docs {
 		warnings = append(warnings, decimalModes(d)...)
-		warnings = append(warnings, GeneratedVariables(d)...)
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
 			warnings = append(warnings, loopbackAddress(d, obj)...)
@@ -95,11 +96,11 @@ func sharedPorts(docs []manifest.Document) []health.Problem {
 			continue
 		}
 		for i, p := range service.Spec.Ports {
-			port := hostPort{service.Spec.LoadBalancerIP, p.Protocol, p.Port}
+			port := hostPort{loadbalancer.RequestedAddresses(service), p.Protocol, p.Port}
 			if other, taken := first[port]; taken && other != d.Key {
 				warnings = append(warnings, warn(d, fmt.Sprintf("spec.ports[%d].port", i),
 					fmt.Sprintf("%s also publishes port %d on the host, and only one Service can get it", other, p.Port),
-					"give the newer of the two another port")...)
+					hostport.ShareRemedy)...)
 				continue
 			}
 			first[port] = d.Key
