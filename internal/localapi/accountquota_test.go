@@ -20,7 +20,7 @@ func testSuggestedQuota(t *testing.T, s *Server) {
 	ctx := t.Context()
 	client := clientFor(t, s.AdminConfig())
 	limited := limitedClient(t, s, namespace)
-	manager := accounts.New(client, "")
+	manager := accounts.New(client, "", nil)
 
 	manifest, err := manager.SuggestQuota(ctx, namespace)
 	testkit.Must(t, err)

@@ -240,7 +240,7 @@ func testConfinedAccounts(t *testing.T, s *Server) {
 		ns, err := client.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{})
 		return err == nil && podsecurity.IsLimited(ns)
 	}
-	manager, account := accounts.New(client, ""), accounts.Account{Name: "confined", Role: "edit", Namespace: namespace}
+	manager, account := accounts.New(client, "", nil), accounts.Account{Name: "confined", Role: "edit", Namespace: namespace}
 	_, err := manager.Grant(ctx, account, time.Hour)
 	testkit.Must(t, err)
 
