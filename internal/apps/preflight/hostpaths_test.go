@@ -62,7 +62,7 @@ func TestHoldForAMissingHostPath(t *testing.T) {
 	}
 
 	move := edit(t, db(old), db("HOST/new, type: Directory"))
-	if got := servingNode(move.Before...).check(t, move).Problems(); len(got) != 1 || !strings.Contains(string(got[0].Hint), "mkdir") {
-		t.Errorf("a move: got %v, want only the commands that create the directory and copy the data", got)
+	if got := servingNode(move.Before...).check(t, move).Problems(); len(got) != 1 || !strings.Contains(string(got[0].Hint), "--move-data") {
+		t.Errorf("a move: got %v, want only the command that moves the data, which creates the directory", got)
 	}
 }
