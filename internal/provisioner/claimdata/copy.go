@@ -124,7 +124,7 @@ func (s *Session) newCopySource(ctx context.Context, copies []Copy) (*copySource
 
 func (s *Session) locateForCopy(ctx context.Context, v *Volume) (place, error) {
 	if v.Kind == Block {
-		return place{}, errors.New(`it is a raw device, which only "holdfast volume export" and "holdfast volume import" copy`)
+		return place{}, errors.New(`it is a raw device, which only "holdfast volume export CLAIM" and "holdfast volume import CLAIM" copy`)
 	}
 	return s.locate(ctx, v)
 }
