@@ -79,15 +79,18 @@ func DecodeConfig(data []byte) ([]byte, error) {
 var oddSpace = regexp.MustCompile(`^[ \t-]*(?:[^\s#:]+?(?::[ \t]*)?)?([\x{A0}\x{2000}-\x{200B}\x{202F}\x{205F}\x{2060}\x{3000}])`)
 
 // CheckPasted returns an [*Error] for the first artifact of copying YAML or JSON
-// from a web page: a Markdown code fence, or a no-break space or similar character
-// in place of a structural space. Such spaces are legitimate in a block scalar, so
-// a caller that accepts free text uses this only to explain an error.
+// from a web page or another file: a Markdown code fence, a byte order mark, or a no-break
+// space or similar character in place of a structural space. Such spaces are legitimate in a
+// block scalar, so a caller that accepts free text uses this only to explain an error.
 func CheckPasted(text []byte) error {
 	n := 0
 	for line := range bytes.Lines(text) {
 		n++
 		if bytes.HasPrefix(line, []byte("```")) {
 			return &Error{Line: n, Message: "the line is a Markdown code fence", Hint: "remove it"}
+		}
+		if bytes.HasPrefix(line, []byte("\uFEFF")) {
+			return &Error{Line: n, Message: "the line begins with an invisible byte order mark, as after joining files", Hint: "remove it"}
 		}
 		m := oddSpace.FindSubmatch(line)
 		if m == nil {

@@ -64,6 +64,7 @@ func TestDecodeConfigErrors(t *testing.T) {
 		{"after a dash", "a:\n -\u00a0b\n", "line 2" + noBreak},
 		{"zero width", "\u200ba: 1\n", "line 1: the line contains an invisible Unicode space (U+200B); replace it with an ordinary space"},
 		{"code fence", "```yaml\na: 1\n```\n", "line 1: the line is a Markdown code fence; remove it"},
+		{"joined files", "a: 1\n---\n\uFEFFb: 1\n", "line 3: the line begins with an invisible byte order mark, as after joining files; remove it"},
 		{"in a value", "a: 10\u00a0km\n", ""},
 		{"in a comment", "#\u00a0a:\u00a0b\na: 1 # b:\u00a0c\n", ""},
 	} {
