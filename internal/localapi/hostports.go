@@ -41,7 +41,7 @@ func publicationsOf(service *core.Service, port core.ServicePort) []publication 
 		all = append(all, publication{ports, port.Protocol, addresses})
 	}
 
-	if len(spec.ExternalIPs) > 0 {
+	if len(spec.ExternalIPs) > 0 { //nolint:staticcheck // deprecated, but still served
 		add(portlist.Port(port.Port), "external")
 	}
 	if spec.Type == core.ServiceTypeLoadBalancer {
@@ -78,7 +78,7 @@ func unlistedPorts(service, old *core.Service, listed portlist.List) map[int][]p
 // limitPorts returns why a limited user may not write a Service, or nil. It turns off the allocation of a
 // LoadBalancer's node ports, which is on by default, and which the host's load balancer does not need.
 func limitPorts(service, old *core.Service, namespace *corev1.Namespace) error {
-	if !sets.New(old.Spec.ExternalIPs...).HasAll(service.Spec.ExternalIPs...) {
+	if !sets.New(old.Spec.ExternalIPs...).HasAll(service.Spec.ExternalIPs...) { //nolint:staticcheck // deprecated, but still served
 		return errors.New("spec.externalIPs: only the node's owner may set external IPs in this namespace; use the type LoadBalancer")
 	}
 

@@ -94,7 +94,7 @@ func TestForgedSourceAddresses(t *testing.T) {
 		listener, err = net.ListenUDP("udp", &net.UDPAddr{Port: port})
 		return err
 	})
-	defer listener.Close()
+	defer func() { _ = listener.Close() }()
 
 	// expect sends the forged datagrams before the allowed ones, and reads until it has as many as it wants.
 	expect := func(when string, family int, want ...string) {

@@ -112,7 +112,7 @@ func TestEditsAndPodsWaitForTheHost(t *testing.T) {
 	n.awaitOutput("kubectl get pods -l app=client -o json", "s.sock does not exist")
 	listener, err := net.Listen("unix", socket)
 	testkit.Must(t, err)
-	defer listener.Close()
+	defer func() { _ = listener.Close() }()
 	client := n.waitForApp("client")
 
 	disktest.Unmount(t, point)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -141,11 +140,6 @@ func (n *dataNode) shell(script string) {
 	if out, err := exec.Command("sh", "-ec", "cd "+n.host+"; "+script).CombinedOutput(); err != nil {
 		n.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
-}
-
-func (n *dataNode) has(file string) bool {
-	_, err := os.Stat(filepath.Join(n.host, file))
-	return err == nil
 }
 
 // check checks the edit from the applied documents to after.

@@ -232,7 +232,7 @@ func BenchmarkPartialPod(b *testing.B) {
 		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()})
 	}
 	for _, manager := range []string{"kube-controller-manager", "kubelet"} {
-		pod.ManagedFields = append(pod.ManagedFields, metav1.ManagedFieldsEntry{Manager: manager, FieldsV1: &metav1.FieldsV1{Raw: make([]byte, 1000)}})
+		pod.ManagedFields = append(pod.ManagedFields, metav1.ManagedFieldsEntry{Manager: manager, FieldsV1: metav1.NewFieldsV1(strings.Repeat(" ", 1000))})
 	}
 	data, err := pod.Marshal()
 	testkit.Must(b, err)

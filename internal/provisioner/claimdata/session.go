@@ -104,7 +104,7 @@ func (g *Gate) Open(cfg SessionConfig) *Session {
 		output:   &fence{},
 		frozen:   map[string]bool{},
 
-		containers:    &diskprobe.ContainerCache{},
+		containers:  &diskprobe.ContainerCache{},
 		links:       loadOwnerLinks(g.cfg.LinksFile, cfg.RestoredLinks),
 		wasFollowed: cfg.WasFollowed,
 	}
