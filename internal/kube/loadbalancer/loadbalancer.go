@@ -24,12 +24,3 @@ func IsDefault(service *v1.Service) bool {
 func RequestedAddresses(service *v1.Service) string {
 	return strings.TrimSpace(cmp.Or(service.Annotations[addressesAnnotation], service.Annotations[legacyAddressesAnnotation], service.Spec.LoadBalancerIP))
 }
-
-// AddressFields returns the fields from which [RequestedAddresses] takes its result, by their names.
-func AddressFields(service *v1.Service) map[string]string {
-	return map[string]string{
-		addressesAnnotation:       service.Annotations[addressesAnnotation],
-		legacyAddressesAnnotation: service.Annotations[legacyAddressesAnnotation],
-		"loadBalancerIP":          service.Spec.LoadBalancerIP,
-	}
-}
