@@ -314,6 +314,7 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 	}
 
 	w.volume.Identity.FilesystemUUID = ""
+	w.volume.Identity.HasData = false
 	w.forgetPartitions()
 	if w.spec.Method == Mkfs {
 		err = w.mkfs(ctx)
