@@ -11,7 +11,7 @@ import (
 
 // A RevertWarning returns the warning for a write that the node is going to undo, or "". updated is nil for a deletion.
 // Both objects have their managed fields, and may be the Scale of the resource's object.
-type RevertWarning func(resource schema.GroupResource, old, updated metav1.Object) string
+type RevertWarning func(resource schema.GroupResource, fieldManager string, old, updated metav1.Object) string
 
 // ConnectManifests lets the server warn of the writes that the manifests override. It must be called before Run.
 func (s *Server) ConnectManifests(warn RevertWarning) { s.revertWarning = warn }
@@ -41,7 +41,11 @@ func (p revertsPlugin) Validate(ctx context.Context, a admission.Attributes, _ a
 
 func (p revertsPlugin) check(ctx context.Context, a admission.Attributes) {
 	updated, _ := a.GetObject().(metav1.Object)
+	var fieldManager string
+	if options, ok := a.GetOperationOptions().(*metav1.UpdateOptions); ok && options != nil {
+		fieldManager = options.FieldManager
+	}
 	if old, ok := a.GetOldObject().(metav1.Object); ok {
-		warning.AddWarning(ctx, "", p.warn(a.GetResource().GroupResource(), old, updated)) // An empty text is not sent.
+		warning.AddWarning(ctx, "", p.warn(a.GetResource().GroupResource(), fieldManager, old, updated)) // An empty text is not sent.
 	}
 }

@@ -15,9 +15,9 @@ import (
 
 // RevertWarning returns the warning for another client's write that the Applier is going to undo, or "". updated is
 // nil for a deletion. It is safe for concurrent use.
-func (a *Applier) RevertWarning(resource schema.GroupResource, old, updated metav1.Object) string {
+func (a *Applier) RevertWarning(resource schema.GroupResource, fieldManager string, old, updated metav1.Object) string {
 	last, owned := a.progress.Load(), ownedFields(old)
-	if last == nil || owned == "" || (updated != nil && ownedFields(updated) == owned) {
+	if last == nil || fieldManager == Manager || owned == "" || (updated != nil && ownedFields(updated) == owned) {
 		return ""
 	}
 	key := manifest.Key{Group: resource.Group, Kind: last.catalog.kindOf(resource), Namespace: old.GetNamespace(), Name: old.GetName()}
@@ -49,10 +49,12 @@ func regains(key manifest.Key, d manifest.Document, lost *fieldpath.Set, isAutos
 	if replicas, isSet, _ := unstructured.NestedInt64(obj.Object, "spec", "replicas"); isAutoscaled && (!isSet || replicas > 0) {
 		lost = lost.Difference(fieldpath.NewSet(fieldpath.MakePathOrDie("spec", "replicas")))
 	}
-	for path := range lost.Leaves().All() {
-		if f, found := findField(obj.Object, path); !found || !f.isPlaceholder(d) {
-			return true
-		}
-	}
-	return false
+
+	// A loop over Set.All must not end early, because that iterator continues regardless.
+	isRegained := false
+	lost.Leaves().Iterate(func(path fieldpath.Path) {
+		f, found := findField(obj.Object, path)
+		isRegained = isRegained || !found || !f.isPlaceholder(d)
+	})
+	return isRegained
 }
