@@ -6,11 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/types/known/emptypb"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -91,15 +90,12 @@ func (h *Host) AbandonedBytes(ctx context.Context) (bytes int64, err error) {
 
 func collect(ctx context.Context, conn *grpc.ClientConn) error {
 	ctx = inNamespace(ctx)
+	leases := leasesapi.NewLeasesClient(conn)
 
 	// An interrupted call may have left the lease.
-	request := stringsMessage(collectionLease)
-	if err := conn.Invoke(ctx, leasesService+"Create", request, new(emptypb.Empty)); err != nil && status.Code(err) != codes.AlreadyExists {
+	if _, err := leases.Create(ctx, &leasesapi.CreateRequest{ID: collectionLease}); err != nil && status.Code(err) != codes.AlreadyExists {
 		return err
 	}
-
-	const syncField = 2
-	encoded := protowire.AppendTag(request.ProtoReflect().GetUnknown(), syncField, protowire.VarintType)
-	request.ProtoReflect().SetUnknown(protowire.AppendVarint(encoded, protowire.EncodeBool(true)))
-	return conn.Invoke(ctx, leasesService+"Delete", request, new(emptypb.Empty))
+	_, err := leases.Delete(ctx, &leasesapi.DeleteRequest{ID: collectionLease, Sync: true})
+	return err
 }

@@ -8,21 +8,17 @@ import (
 	"strings"
 	"time"
 
+	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// This file has the calls of containerd's leases and content services. Their messages are encoded by hand, for
-// the reason given at Snapshotter. A lease protects content from containerd's garbage collector, and an ingest
-// is a blob that is still being written.
+// This file has the calls of containerd's leases and content services. A lease protects content from containerd's
+// garbage collector, and an ingest is a blob that is still being written.
 
 const (
-	leasesService  = "/containerd.services.leases.v1.Leases/"
-	contentService = "/containerd.services.content.v1.Content/"
-
 	// pullLeasePrefix begins the ID of each lease that Holdfast gives to a pull.
 	pullLeasePrefix = "holdfast-pull-"
 	day             = 24 * time.Hour
@@ -38,22 +34,13 @@ func pullLease(image string, at time.Time) (id string, expires time.Time) {
 // A contentStore is a client of containerd's leases and content in the CRI namespace.
 type contentStore struct{ conn grpc.ClientConnInterface }
 
-// call returns the encoded response to a request.
-func (s contentStore) call(ctx context.Context, method string, request *emptypb.Empty) ([]byte, error) {
-	var response emptypb.Empty
-	err := s.conn.Invoke(inNamespace(ctx), method, request, &response)
-	return response.ProtoReflect().GetUnknown(), err
-}
+func (s contentStore) leases() leasesapi.LeasesClient    { return leasesapi.NewLeasesClient(s.conn) }
+func (s contentStore) content() contentapi.ContentClient { return contentapi.NewContentClient(s.conn) }
 
 // createLease creates a lease unless it exists.
 func (s contentStore) createLease(ctx context.Context, id string, expires time.Time) error {
-	const labelsField = 3
-	label := stringsMessage("containerd.io/gc.expire", expires.Format(time.RFC3339))
-	request := stringsMessage(id)
-	encoded := protowire.AppendTag(request.ProtoReflect().GetUnknown(), labelsField, protowire.BytesType)
-	request.ProtoReflect().SetUnknown(protowire.AppendBytes(encoded, label.ProtoReflect().GetUnknown()))
-
-	if _, err := s.call(ctx, leasesService+"Create", request); err != nil && status.Code(err) != codes.AlreadyExists {
+	request := &leasesapi.CreateRequest{ID: id, Labels: map[string]string{"containerd.io/gc.expire": expires.Format(time.RFC3339)}}
+	if _, err := s.leases().Create(inNamespace(ctx), request); err != nil && status.Code(err) != codes.AlreadyExists {
 		return fmt.Errorf("create the lease %s: %w", id, err)
 	}
 	return nil
@@ -61,7 +48,7 @@ func (s contentStore) createLease(ctx context.Context, id string, expires time.T
 
 // deleteLease deletes a lease if it exists.
 func (s contentStore) deleteLease(ctx context.Context, id string) error {
-	if _, err := s.call(ctx, leasesService+"Delete", stringsMessage(id)); err != nil && status.Code(err) != codes.NotFound {
+	if _, err := s.leases().Delete(inNamespace(ctx), &leasesapi.DeleteRequest{ID: id}); err != nil && status.Code(err) != codes.NotFound {
 		return fmt.Errorf("delete the lease %s: %w", id, err)
 	}
 	return nil
@@ -69,15 +56,14 @@ func (s contentStore) deleteLease(ctx context.Context, id string) error {
 
 // pullLeases returns the IDs of the leases of all pulls, including the interrupted ones.
 func (s contentStore) pullLeases(ctx context.Context) ([]string, error) {
-	response, err := s.call(ctx, leasesService+"List", stringsMessage())
+	response, err := s.leases().List(inNamespace(ctx), &leasesapi.ListRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list the leases: %w", err)
 	}
 
-	const leasesField, idField = 1, 1
 	var ids []string
-	for _, lease := range fieldValues(response, leasesField) {
-		if id := stringField(lease, idField); strings.HasPrefix(id, pullLeasePrefix) {
+	for _, lease := range response.GetLeases() {
+		if id := lease.GetID(); strings.HasPrefix(id, pullLeasePrefix) {
 			ids = append(ids, id)
 		}
 	}
@@ -86,7 +72,7 @@ func (s contentStore) pullLeases(ctx context.Context) ([]string, error) {
 
 // abortIngest discards what has been written of a blob.
 func (s contentStore) abortIngest(ctx context.Context, ref string) error {
-	if _, err := s.call(ctx, contentService+"Abort", stringsMessage(ref)); err != nil && status.Code(err) != codes.NotFound {
+	if _, err := s.content().Abort(inNamespace(ctx), &contentapi.AbortRequest{Ref: ref}); err != nil && status.Code(err) != codes.NotFound {
 		return fmt.Errorf("abort the ingest %s: %w", ref, err)
 	}
 	return nil
@@ -100,28 +86,20 @@ func (s contentStore) abortIngests(ctx context.Context, lease string, matches fu
 	}
 	var errs []error
 	for _, resource := range resources {
-		if resource.kind == "ingests" && matches(resource.id) {
-			errs = append(errs, s.abortIngest(ctx, resource.id))
+		if resource.GetType() == "ingests" && matches(resource.GetID()) {
+			errs = append(errs, s.abortIngest(ctx, resource.GetID()))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// A leasedResource is a blob, an ingest or a snapshot that a lease keeps.
-type leasedResource struct{ id, kind string }
-
-func (s contentStore) resources(ctx context.Context, lease string) ([]leasedResource, error) {
-	response, err := s.call(ctx, leasesService+"ListResources", stringsMessage(lease))
+// resources returns the blobs, ingests and snapshots that a lease keeps.
+func (s contentStore) resources(ctx context.Context, lease string) ([]*leasesapi.Resource, error) {
+	response, err := s.leases().ListResources(inNamespace(ctx), &leasesapi.ListResourcesRequest{ID: lease})
 	if err != nil {
 		return nil, fmt.Errorf("list the resources of the lease %s: %w", lease, err)
 	}
-
-	const resourcesField, idField, typeField = 1, 1, 2
-	var resources []leasedResource
-	for _, resource := range fieldValues(response, resourcesField) {
-		resources = append(resources, leasedResource{id: stringField(resource, idField), kind: stringField(resource, typeField)})
-	}
-	return resources, nil
+	return response.GetResources(), nil
 }
 
 // leasedBlobs sums up the blobs of a lease.
@@ -142,7 +120,7 @@ func (s contentStore) measure(ctx context.Context, lease string) (blobs leasedBl
 
 	seen := map[string]bool{}
 	for _, resource := range resources {
-		id, kind := resource.id, resource.kind
+		id, kind := resource.GetID(), resource.GetType()
 		digest := id[strings.LastIndexAny(id, "-@")+1:] // an ingest is named like layer-DIGEST
 		if (kind != "content" && kind != "ingests") || seen[digest] {
 			continue
@@ -164,29 +142,18 @@ func (s contentStore) measure(ctx context.Context, lease string) (blobs leasedBl
 
 // measureBlob returns the offset and the size of the ingest ref, or else those of the complete blob, or else zeros.
 func (s contentStore) measureBlob(ctx context.Context, ref, digest string) (offset, size int64, err error) {
-	const resultField = 1
+	ctx = inNamespace(ctx)
 	if ref != digest {
-		const offsetField, totalField = 4, 5
-		response, err := s.call(ctx, contentService+"Status", stringsMessage(ref))
+		ingest, err := s.content().Status(ctx, &contentapi.StatusRequest{Ref: ref})
 		if status.Code(err) != codes.NotFound {
-			ingest := []byte(stringField(response, resultField))
-			return int64(numberField(ingest, offsetField)), int64(numberField(ingest, totalField)), err
+			return ingest.GetStatus().GetOffset(), ingest.GetStatus().GetTotal(), err
 		}
 	}
 
-	const sizeField = 2
-	response, err := s.call(ctx, contentService+"Info", stringsMessage(digest))
+	blob, err := s.content().Info(ctx, &contentapi.InfoRequest{Digest: digest})
 	if status.Code(err) == codes.NotFound {
 		return 0, 0, nil
 	}
-	size = int64(numberField([]byte(stringField(response, resultField)), sizeField))
+	size = blob.GetInfo().GetSize()
 	return size, size, err
-}
-
-// stringField returns the value of a string or message field, which is "" if it is absent.
-func stringField(message []byte, field protowire.Number) (s string) {
-	for _, value := range fieldValues(message, field) {
-		s = string(value)
-	}
-	return s
 }

@@ -11,8 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 func TestRate(t *testing.T) {
@@ -100,17 +101,12 @@ type fakeIngests struct {
 	aborted []string
 }
 
-func (f *fakeIngests) Invoke(_ context.Context, method string, request, response any, _ ...grpc.CallOption) error {
-	switch method {
-	case leasesService + "ListResources":
-		var list []byte
-		for _, ref := range []string{"layer-a", "layer-b"} {
-			resource := stringsMessage(ref, "ingests").ProtoReflect().GetUnknown()
-			list = append(list, stringsMessage(string(resource)).ProtoReflect().GetUnknown()...)
-		}
-		response.(*emptypb.Empty).ProtoReflect().SetUnknown(list)
-	case contentService + "Abort":
-		f.aborted = append(f.aborted, stringField(request.(*emptypb.Empty).ProtoReflect().GetUnknown(), 1))
+func (f *fakeIngests) Invoke(_ context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
+	switch request := request.(type) {
+	case *leasesapi.ListResourcesRequest:
+		response.(*leasesapi.ListResourcesResponse).Resources = []*leasesapi.Resource{{ID: "layer-a", Type: "ingests"}, {ID: "layer-b", Type: "ingests"}}
+	case *contentapi.AbortRequest:
+		f.aborted = append(f.aborted, request.GetRef())
 	}
 	return nil
 }
