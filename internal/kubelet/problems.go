@@ -13,7 +13,7 @@ func (k *Kubelet) Problems() []health.Problem {
 	if !k.env.apiFailed() {
 		mirrors = k.pods.mirrors.Problems()
 	}
-	return health.Join(
+	return health.Merge(
 		k.nodeProblems(),
 		k.sources.api.Problems(),
 		k.objects.store.Problems(),
@@ -21,7 +21,6 @@ func (k *Kubelet) Problems() []health.Problem {
 		k.resources.cpus.Problems(k.env.NodeName),
 		k.resources.devices.Problems(k.env.NodeName),
 		k.resources.claims.Problems(),
-		// The workers repeat the volume manager's errors, and Join retains the first of equal problems.
 		k.volumes.manager.Problems(),
 		k.pods.workers.Problems(),
 		k.pods.prober.Problems(),

@@ -29,6 +29,7 @@ func (s *sources) newCluster(api *apiServer) *rollout.Cluster {
 		NoLoadBalancer: !s.env.cfg.Network.ServesLoadBalancers(),
 		PortConflicts:  s.ports.Conflicts,
 		Accepts:        portcheck.Accepts,
+		Exits:          s.kubelet.Exits,
 		LogTail: func(ctx context.Context, p health.Problem) string {
 			ctx, cancel := context.WithTimeout(ctx, logTimeout)
 			defer cancel()

@@ -67,23 +67,25 @@ func (n *node) report(ctx context.Context) control.Report {
 	for _, a := range n.archives.Archives() {
 		r.Images = append(r.Images, control.Image{File: a.File, State: string(a.State), Names: append([]string{}, a.Images...)})
 	}
-	r.AddProblems(n.api.problems(n.cfg.NodeName)...)
-	r.AddProblems(n.kubelet.endpoint.Problems()...)
-	r.AddProblems(n.runtimeProblems(ctx)...)
 	r.Downloads = n.sources.apps.Downloads()
 	pods := n.kubelet.Pods()
 	for _, pod := range pods {
 		r.Pods = append(r.Pods, reportPod(pod, n.kubelet.IsTerminating(pod.UID), r.Downloads))
 	}
 	kubeletProblems := n.kubelet.Problems()
-	r.AddProblems(kubeletProblems...)
-	r.AddProblems(n.storage.problems(pods)...)
-	r.AddProblems(n.sources.repositoryProblems()...)
-	r.AddProblems(n.freezes.Problems()...)
-	r.AddProblems(n.snapshots.Problems()...)
-	r.AddProblems(unfinished.Problems(n.in.Root)...)
-	r.AddProblems(n.rebootProblems()...)
-	r.AddProblems(unfinished.StoppedProblems(n.in.Root, r.Applications)...)
+	r.AddProblems(health.Merge(
+		kubeletProblems,
+		n.kubelet.endpoint.Problems(),
+		n.api.problems(n.cfg.NodeName),
+		n.runtimeProblems(ctx),
+		n.storage.problems(pods),
+		n.sources.repositoryProblems(),
+		n.freezes.Problems(),
+		n.snapshots.Problems(),
+		n.rebootProblems(),
+		unfinished.Problems(n.in.Root),
+		unfinished.StoppedProblems(n.in.Root, r.Applications),
+	)...)
 	described := n.sources.describe(n.api.Address())
 	r.Sources = inspect.AddSourceProblems(described, kubeletProblems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {

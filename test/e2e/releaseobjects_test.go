@@ -159,7 +159,7 @@ func TestChartHooks(t *testing.T) {
 	n.waitForApp("late")
 	n.awaitRelease("late", "deployed")
 	n.awaitRelease("slow", "deployed")
-	n.waitForFileProblem(health.HelmReleaseFailed, "fails.yaml", "the hook Job default/fails", "has exited with code 1", "absent-file")
+	n.waitForFileProblem(health.HelmReleaseFailed, "fails.yaml", "the hook Job default/fails", "exited with code 1", "absent-file")
 	n.remove("fails.yaml")
 
 	n.write("late.yaml", late("two"))

@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // checkSurges holds an edit whose rollout would never begin, because the node has too little capacity for a new pod

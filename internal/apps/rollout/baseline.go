@@ -7,7 +7,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 func containerKey(pod *v1.Pod, container string) string { return string(pod.UID) + "/" + container }
@@ -16,7 +17,7 @@ func containerKey(pod *v1.Pod, container string) string { return string(pod.UID)
 func (w *workload) starts() map[string]int32 {
 	starts := map[string]int32{}
 	for _, pod := range w.pods() {
-		for _, status := range containerStatuses(pod) {
+		for _, status := range workloads.ContainerStatuses(pod) {
 			if status.State.Waiting == nil || status.LastTerminationState.Terminated != nil {
 				starts[containerKey(pod, status.Name)] = status.RestartCount + 1
 			}
@@ -36,7 +37,7 @@ func (e Edit) wasFailing(w *workload, now time.Time) bool {
 
 // keepsCrashing reports whether all pods of a workload are in a crash loop, in runs that began after since.
 func (w *workload) keepsCrashing(since, now time.Time) bool {
-	loops := func(status v1.ContainerStatus) bool {
+	loops := func(status *v1.ContainerStatus) bool {
 		exit := status.LastTerminationState.Terminated
 		if exit == nil || diagnosis.WasLost(exit) {
 			return false
@@ -53,10 +54,10 @@ func (w *workload) keepsCrashing(since, now time.Time) bool {
 			wasBrief := exit.FinishedAt.Sub(began) < flickerTime
 			return status.RestartCount > 1 && wasBrief && now.Sub(running.StartedAt.Time) < flickerTime
 		}
-		return status.RestartCount > 0 && diagnosis.Container(&status).Exit != nil
+		return status.RestartCount > 0 && diagnosis.Container(status).Exit != nil
 	}
 	mayWork := func(pod *v1.Pod) bool {
-		return kubeworkload.IsActive(pod) && !slices.ContainsFunc(containerStatuses(pod), loops)
+		return kubeworkload.IsActive(pod) && !slices.ContainsFunc(workloads.ContainerStatuses(pod), loops)
 	}
 	return slices.ContainsFunc(w.current, kubeworkload.IsActive) && !slices.ContainsFunc(w.pods(), mayWork)
 }

@@ -7,7 +7,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 	"github.com/holdfast-dev/holdfast/test/harness/apptest"
 )
 
@@ -75,8 +77,8 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 		status.LastTerminationState.Terminated = exit
 	case "failing its probe":
 		pod = podIn("crashing", name, now)
-		pod.Spec.Containers = []v1.Container{{Name: "c", LivenessProbe: &v1.Probe{}}}
-		pod.Status.ContainerStatuses[0].LastTerminationState.Terminated.ExitCode = 0
+		exit := pod.Status.ContainerStatuses[0].LastTerminationState.Terminated
+		exit.ExitCode, exit.ContainerID = 0, "containerd://"+probeKill.ContainerID
 		return pod
 	case "other-node":
 		pod.Spec.NodeName = "typo"
@@ -102,5 +104,11 @@ func podIn(state, name string, now time.Time) *v1.Pod {
 // snapshotOf returns the state of a node whose Deployment web has one pod of its present template.
 func snapshotOf(generation int64, pod *v1.Pod, now time.Time) *Snapshot {
 	w := &workload{generation: generation, desired: 1, deadline: DefaultDeadline, current: []*v1.Pod{pod}}
-	return &Snapshot{now: now, pods: []*v1.Pod{pod}, workloads: map[health.Object]*workload{webObject: w}}
+	return &Snapshot{
+		now: now, pods: []*v1.Pod{pod}, workloads: map[health.Object]*workload{webObject: w},
+		evidence: diagnosis.Evidence{HasJournal: true, Exits: []journal.Exit{probeKill}},
+	}
 }
+
+// probeKill is the journal's record of a pod that is "failing its probe".
+var probeKill = journal.Exit{ContainerID: "probed", EndedBy: journal.LivenessProbe, Cause: "was killed because its liveness probe failed"}

@@ -59,7 +59,7 @@ func (s *Snapshot) taskOf(w *workload, created time.Time) Task {
 	}
 
 	pod := slices.MaxFunc(w.current, func(a, b *v1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
-	found := diagnose(pod)
+	found := s.diagnose(pod)
 	switch {
 	case pod.Status.Phase == v1.PodSucceeded:
 		return task

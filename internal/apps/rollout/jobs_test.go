@@ -103,7 +103,7 @@ func TestJobsBelongToTheTrial(t *testing.T) {
 		"no image":            {phases: []phase{{"no-image", hour, ""}}, want: "failed at 46s", message: "the Job cannot start"},
 		"a late failure": {
 			phases: []phase{{"slow", hour, ""}, {"failed", hour, ""}},
-			want:   "failed at 1h0m0s", message: "the Job has failed (BackoffLimitExceeded): container c has exited with code 1",
+			want:   "failed at 1h0m0s", message: "the Job has failed (BackoffLimitExceeded): container c exited with code 1",
 		},
 		"the owner repeats it": {
 			phases: []phase{{"failed", hour, ""}, {"gone", 2 * second, ""}, {"slow", 5 * minute, ""}, {"complete", hour, ""}},

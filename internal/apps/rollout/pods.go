@@ -8,13 +8,13 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
-	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // A state says how a pod that is not ready is doing. A greater value is worse.
@@ -53,77 +53,44 @@ type symptom struct {
 func (s symptom) cannotStart() bool { return s.state == unplaced || s.state == blocked }
 
 // diagnose returns why a pod is not ready.
-func diagnose(pod *v1.Pod) symptom {
-	found := symptom{message: "a pod is still starting", pod: pod.Name}
-	if c := condition(pod, v1.PodScheduled); c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable {
-		found.message = "a pod cannot be scheduled: " + c.Message
+func (s *Snapshot) diagnose(pod *v1.Pod) symptom {
+	return newSymptom(pod, s.evidence.Pod(pod, s.now.Add(-eventLifetime)))
+}
+
+// symptomInStatus returns what the status of a pod shows without other evidence.
+func symptomInStatus(pod *v1.Pod) symptom {
+	return newSymptom(pod, diagnosis.Evidence{}.Pod(pod, time.Time{}))
+}
+
+func newSymptom(pod *v1.Pod, f diagnosis.PodFinding) symptom {
+	found := symptom{message: f.Cause, lastRun: f.Cause, pod: pod.Name, log: f.Log}
+	if f.Exit != nil {
+		found.container = containerKey(pod, f.Container.Name)
+		found.runs = f.Container.RestartCount + 1
+	}
+
+	switch f.Kind {
+	case diagnosis.None:
+	case diagnosis.Unschedulable:
 		// A volume or a device may take long to provision.
-		if !unschedulable.Parse(c.Message).Has(unschedulable.ClaimUnbound, unschedulable.NoDevices) {
+		if !unschedulable.Parse(workloads.Condition(pod, v1.PodScheduled).Message).Has(unschedulable.ClaimUnbound, unschedulable.NoDevices) {
 			found.state = unplaced
 		}
-		return found
-	}
-
-	for _, status := range containerStatuses(pod) {
-		if s := diagnoseContainer(&status); s.state != starting {
-			s.pod = pod.Name
-			s.container = containerKey(pod, status.Name)
-			if mayFailProbe(pod, &status) {
-				const guess = ", probably because its liveness or startup probe fails"
-				s.message += guess
-				s.lastRun += guess
-			}
-			return s
-		}
-		runsUnready := status.State.Running != nil && !status.Ready
-		if runsUnready && found.log.Container == "" {
-			found.message = "container " + status.Name + " runs, but is not ready"
-			found.log = health.Log{Container: status.Name}
+	case diagnosis.NoImage, diagnosis.CannotStart:
+		found.state = blocked
+	case diagnosis.Crashed:
+		found.state = crashed
+		found.lastStart = f.Exit.StartedAt.Time
+		if f.Ending.By == journal.Itself {
+			found.message = fmt.Sprintf("container %s keeps exiting with code %d", f.Container.Name, f.Exit.ExitCode)
 		}
 	}
 	return found
-}
-
-func diagnoseContainer(s *v1.ContainerStatus) symptom {
-	finding := diagnosis.Container(s)
-	if finding.Kind == diagnosis.None {
-		return symptom{}
-	}
-	if finding.Kind != diagnosis.Crashed {
-		found := symptom{state: blocked, message: fmt.Sprintf("container %s cannot start: %s", s.Name, finding.Cause)}
-		if finding.Exit != nil {
-			found.runs = s.RestartCount + 1
-		}
-		return found
-	}
-
-	exit := finding.Exit
-	found := symptom{
-		state: crashed, runs: s.RestartCount + 1, lastStart: exit.StartedAt.Time,
-		message: fmt.Sprintf("container %s keeps exiting with code %d", s.Name, exit.ExitCode),
-		lastRun: fmt.Sprintf("container %s has exited with code %d", s.Name, exit.ExitCode),
-		log:     health.Log{Container: s.Name, Previous: s.State.Terminated == nil},
-	}
-	if exit.Reason == reason.OOMKilled {
-		found.message = "container " + s.Name + " keeps running out of memory"
-		found.lastRun = found.message
-	}
-	return found
-}
-
-// mayFailProbe reports whether a container that is down may have been stopped because of a probe. Its status does not say so.
-func mayFailProbe(pod *v1.Pod, s *v1.ContainerStatus) bool {
-	const bySIGKILL, bySIGTERM = 137, 143
-	exit := diagnosis.Container(s).Exit
-	wasStopped := exit != nil && exit.Reason != reason.OOMKilled && slices.Contains([]int32{0, bySIGKILL, bySIGTERM}, exit.ExitCode)
-	return wasStopped && slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool {
-		return c.Name == s.Name && (c.LivenessProbe != nil || c.StartupProbe != nil)
-	})
 }
 
 // hasRestartedAfterCrash reports whether the previous run of one of a pod's containers has crashed since a time.
 func hasRestartedAfterCrash(pod *v1.Pod, since time.Time) bool {
-	for _, status := range containerStatuses(pod) {
+	for _, status := range workloads.ContainerStatuses(pod) {
 		exit := status.LastTerminationState.Terminated
 		if exit != nil && !diagnosis.WasLost(exit) && !exit.FinishedAt.Time.Before(since) {
 			return true
@@ -135,7 +102,7 @@ func hasRestartedAfterCrash(pod *v1.Pod, since time.Time) bool {
 // runsOf returns the IDs of the containers of a pod whose process has started.
 func runsOf(pod *v1.Pod) []string {
 	var ids []string
-	for _, s := range containerStatuses(pod) {
+	for _, s := range workloads.ContainerStatuses(pod) {
 		if s.State.Running != nil {
 			ids = append(ids, s.ContainerID)
 		}
@@ -149,17 +116,7 @@ func runsOf(pod *v1.Pod) []string {
 }
 
 func hasRunningContainer(pod *v1.Pod) bool {
-	return slices.ContainsFunc(containerStatuses(pod), func(s v1.ContainerStatus) bool { return s.State.Running != nil })
-}
-
-func containerStatuses(pod *v1.Pod) []v1.ContainerStatus {
-	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
-}
-
-// condition returns a condition of a pod, or zero.
-func condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
-	_, c := podutil.GetPodCondition(&pod.Status, kind)
-	return ptr.Deref(c, v1.PodCondition{})
+	return slices.ContainsFunc(workloads.ContainerStatuses(pod), func(s *v1.ContainerStatus) bool { return s.State.Running != nil })
 }
 
 func isReady(pod *v1.Pod) bool { return kubeworkload.IsActive(pod) && podutil.IsPodReady(pod) }
@@ -177,7 +134,7 @@ func wasNeverReady(pod *v1.Pod) bool {
 	if start == nil {
 		return true
 	}
-	unreadySince := condition(pod, v1.PodReady).LastTransitionTime.Time
+	unreadySince := workloads.Condition(pod, v1.PodReady).LastTransitionTime.Time
 	return !unreadySince.After(start.Add(slack))
 }
 
@@ -203,14 +160,14 @@ func countActive(pods []*v1.Pod) int32 {
 
 // isLooping reports whether a pod cannot start, or is in the backoff after a crash.
 func isLooping(pod *v1.Pod) bool {
-	s := diagnose(pod)
+	s := symptomInStatus(pod)
 	isBackingOff := s.state == crashed && s.log.Previous
 	return s.cannotStart() || isBackingOff
 }
 
 func restartsOf(pod *v1.Pod) int32 {
 	var n int32
-	for _, status := range containerStatuses(pod) {
+	for _, status := range workloads.ContainerStatuses(pod) {
 		n += status.RestartCount
 	}
 	return n

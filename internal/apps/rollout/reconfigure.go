@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // A Reconfiguration is a change of the ConfigMaps or Secrets of a workload that has not run yet. It is pending
@@ -218,7 +219,7 @@ func (r Reconfiguration) outdatedPods(w *workload) []*v1.Pod {
 func runningContainers(pods []*v1.Pod) sets.Set[string] {
 	ids := sets.New[string]()
 	for _, pod := range pods {
-		for _, status := range containerStatuses(pod) {
+		for _, status := range workloads.ContainerStatuses(pod) {
 			if status.State.Running != nil {
 				ids.Insert(status.ContainerID)
 			}

@@ -21,8 +21,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // A Cluster is the node on which edits are rolled out.
@@ -39,6 +41,8 @@ type Cluster struct {
 	Accepts func(context.Context, netip.AddrPort) bool
 	// Downloads returns the images that the node is pulling. It is nil if the runtime does not report them.
 	Downloads func() control.Downloads
+	// Exits returns the journal of exits. It may be nil.
+	Exits func() []journal.Exit
 	// LogTail returns the last lines of the log that a problem refers to, or "". Only trials need it.
 	LogTail func(ctx context.Context, p health.Problem) string
 }
@@ -51,7 +55,7 @@ type Snapshot struct {
 
 	// The surroundings may explain why a workload is not ready.
 	nodes     []v1.Node
-	warnings  []v1.Event
+	evidence  diagnosis.Evidence
 	downloads control.Downloads
 	// services and jobEvents are nil until a trial needs them.
 	services  []*v1.Service
@@ -69,6 +73,9 @@ func (c *Cluster) Snapshot(ctx context.Context) (*Snapshot, error) {
 	s := &Snapshot{now: time.Now(), pods: pods, workloads: map[health.Object]*workload{}}
 	if c.Downloads != nil {
 		s.downloads = c.Downloads()
+	}
+	if c.Exits != nil { // after the pods, so that it has each failure that their statuses show
+		s.evidence = diagnosis.Evidence{HasJournal: true, Exits: c.Exits()}
 	}
 	for _, add := range []func(context.Context, *Snapshot) error{c.addDeployments, c.addSets, c.addJobs, c.addSurroundings} {
 		if err := add(ctx, s); err != nil {
@@ -247,6 +254,10 @@ func (c *Cluster) addSurroundings(ctx context.Context, s *Snapshot) error {
 	if err != nil {
 		return fmt.Errorf("list events: %w", err)
 	}
-	s.warnings = warnings.Items
+	events := make([]*v1.Event, len(warnings.Items))
+	for i := range warnings.Items {
+		events[i] = &warnings.Items[i]
+	}
+	s.evidence.Warnings = diagnosis.NewWarnings(events)
 	return nil
 }

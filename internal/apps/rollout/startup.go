@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // startupTime is how soon a program exits if it rejects its configuration.
@@ -67,7 +68,7 @@ func orNew[T any](p *T) *T { return cmp.Or(p, new(T)) }
 func (w *workload) imageIDs() []string {
 	var ids []string
 	for _, pod := range w.pods() {
-		for _, s := range containerStatuses(pod) {
+		for _, s := range workloads.ContainerStatuses(pod) {
 			if s.ImageID != "" && !slices.Contains(ids, s.ImageID) {
 				ids = append(ids, s.ImageID)
 			}
@@ -127,7 +128,7 @@ func usesByContainer(d manifest.Document) map[string][]podvolumes.Use {
 // read it, or have exited with an error within startupTime, or may still do so.
 func (m *Member) harmlessRuns(pod *v1.Pod, now time.Time) []string {
 	var ids []string
-	for _, s := range containerStatuses(pod) {
+	for _, s := range workloads.ContainerStatuses(pod) {
 		if !slices.Contains(m.Images, s.ImageID) {
 			continue
 		}

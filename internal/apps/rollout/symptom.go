@@ -1,16 +1,15 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // eventLifetime is how long a warning event counts as evidence that a failure continues.
@@ -30,14 +29,7 @@ func (s *Snapshot) symptomOf(w *workload) symptom {
 			}
 			continue
 		}
-		found := diagnose(pod)
-		hasSandbox := condition(pod, v1.PodReadyToStartContainers).Status == v1.ConditionTrue
-		warning := s.warning(objectref.Of(pod), reason.FailedMount, reason.FailedCreatePodSandBox)
-		awaitsSandbox := found.state == starting && !hasSandbox
-		if awaitsSandbox && warning != "" {
-			found.state = blocked
-			found.message = "a pod cannot start: " + warning
-		}
+		found := s.diagnose(pod)
 		if cause := s.misplacement(pod); cause != "" {
 			found.state = unplaced
 			found.message = "a pod cannot be scheduled: " + cause
@@ -54,8 +46,8 @@ func (s *Snapshot) symptomOf(w *workload) symptom {
 	if w.excluded {
 		return symptom{state: unplaced, message: "it has no pod, because its nodeSelector, affinity, nodeName or tolerations exclude this node"}
 	}
-	if warning := s.warning(w.creator, "FailedCreate"); warning != "" {
-		return symptom{state: unplaced, message: "a pod cannot be created: " + warning}
+	if event := s.evidence.Warnings.Last(w.creator, s.now.Add(-eventLifetime), "FailedCreate"); event != nil {
+		return symptom{state: unplaced, message: "a pod cannot be created: " + event.Message}
 	}
 
 	for _, pod := range w.current {
@@ -83,26 +75,9 @@ func (s *Snapshot) misplacement(pod *v1.Pod) string {
 	}
 }
 
-// warning returns the message of a recent warning about an object that has one of the reasons, or "".
-func (s *Snapshot) warning(object objectref.ID, reasons ...string) string {
-	for _, event := range s.warnings {
-		last := cmp.Or(event.LastTimestamp.Time, event.EventTime.Time)
-		if event.Series != nil {
-			last = event.Series.LastObservedTime.Time
-		}
-		isAbout := object.UID != "" && objectref.Involved(&event) == object
-		hasReason := slices.Contains(reasons, event.Reason)
-		isRecent := s.now.Sub(last) < eventLifetime
-		if isAbout && hasReason && isRecent {
-			return event.Message
-		}
-	}
-	return ""
-}
-
 // waitForData returns why a pod waits for data that another workload writes, or "".
 func waitForData(pod *v1.Pod) string {
-	for _, status := range containerStatuses(pod) {
+	for _, status := range workloads.ContainerStatuses(pod) {
 		if w := status.State.Waiting; w != nil && w.Reason == reason.DataInUse {
 			return w.Message
 		}

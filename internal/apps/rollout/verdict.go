@@ -247,7 +247,9 @@ func (t *Trial) hasStartingPod(s *Snapshot) bool {
 
 // hasCrashed reports whether a container of the present template is down after a crash, or has crashed since a time.
 func (w *workload) hasCrashed(since time.Time) bool {
-	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool { return hasRestartedAfterCrash(pod, since) || diagnose(pod).state == crashed })
+	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool {
+		return hasRestartedAfterCrash(pod, since) || symptomInStatus(pod).state == crashed
+	})
 }
 
 // isReady reports whether a workload has as many ready pods as before the edit, and at least one. If an

@@ -58,7 +58,7 @@ func TestVerdict(t *testing.T) {
 		"no command":                  {[]phase{{"no-command", hour, ""}}, "failed after 46s: container c cannot start"},
 		"too large":                   {[]phase{{"too-large", hour, ""}}, "failed after 46s: a pod cannot be scheduled"},
 		"crashes":                     {[]phase{{"crashing", hour, ""}}, "failed after 1m0s: container c keeps exiting with code 1"},
-		"a mistyped probe":            {[]phase{{"failing its probe", hour, ""}}, "failed after 1m0s: container c keeps exiting with code 0, probably because its liveness"},
+		"a mistyped probe":            {[]phase{{"failing its probe", hour, ""}}, "failed after 1m0s: container c was killed because its liveness probe failed"},
 		"a mistyped node":             {[]phase{{"other-node", hour, ""}}, `failed after 46s: a pod cannot be scheduled: node "typo" does not exist`},
 		"a mistyped scheduler":        {[]phase{{"other-scheduler", hour, ""}}, `failed after 1m2s: a pod cannot be scheduled: scheduler "typo"`},
 		"a busy scheduler":            {[]phase{{"unscheduled", 2 * minute, ""}, {"ready", hour, ""}}, "succeeded"},

@@ -284,17 +284,17 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 			o.failed = o.failed || len(w.names) > 0
 		case appstatus.ChangeFailed(app):
 			o.failed = true
-			o.problems = health.Join(details.Problems, o.problems)
+			o.problems = health.Merge(details.Problems, o.problems)
 		case len(w.names) > 0 && len(dataWaits) > 0: // The pod will not become ready, whatever the severity.
 			o.failed = true
-			o.problems = health.Join(details.Problems, dataWaits, o.problems)
+			o.problems = health.Merge(details.Problems, dataWaits, o.problems)
 		case len(w.names) > 0 && len(details.Unready()) > 0:
 			for _, workload := range details.Unready() {
 				unready = append(unready, workload.String()+" is not ready")
 			}
 		case details.State() == appstatus.Degraded && len(details.Problems) > 0: // As in "holdfast status", a silenced error is no failure.
 			o.failed = true
-			o.problems = health.Join(details.Problems, o.problems)
+			o.problems = health.Merge(details.Problems, o.problems)
 		}
 	}
 

@@ -162,29 +162,6 @@ func SplitSilenced(problems []Problem) (shown, silenced []Problem) {
 	return shown, silenced
 }
 
-// Join merges the lists of components that pass errors on to each other. It drops a problem whose
-// message is part of another problem's message about the same object. Of problems with the same object
-// and message, the first is retained.
-func Join(lists ...[]Problem) []Problem {
-	all := slices.Concat(lists...)
-	var joined []Problem
-	for i, p := range all {
-		repeated := false
-		for j, other := range all {
-			isIncluded := other.Object == p.Object && strings.Contains(other.Message, p.Message)
-			isLongerOrEarlier := other.Message != p.Message || j < i
-			if isIncluded && isLongerOrEarlier {
-				repeated = true
-			}
-		}
-		if !repeated {
-			joined = append(joined, p)
-		}
-	}
-	Sort(joined)
-	return joined
-}
-
 // A Code identifies a kind of problem. Codes are a public interface.
 type Code string
 

@@ -7,16 +7,25 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestJoin(t *testing.T) {
-	pod, node := Pod("a", "b"), Node("n")
-	got := Join(
-		[]Problem{{Object: pod, Message: "no space"}, {Object: pod, Message: "x", Code: "First"}},
-		nil,
-		[]Problem{{Object: pod, Message: "mount volumes: no space"}, {Object: node, Message: "no space"}, {Object: pod, Message: "x"}},
-	)
-	want := []Problem{{Object: node, Message: "no space"}, {Object: pod, Message: "mount volumes: no space"}, {Object: pod, Message: "x", Code: "First"}}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+func TestMerge(t *testing.T) {
+	web, db := Pod("a", "web"), Pod("a", "db")
+	mount := Problem{Code: MountFailed, Object: web, Message: "no space"}
+	webSync := Problem{Code: PodSyncFailed, Object: web, Message: "mount volumes: no space"}
+	dbSync := Problem{Code: PodSyncFailed, Object: db, Message: "no space"}
+	notReady := Problem{Code: NodeNotReady, Object: Node("n"), Message: "no runtime"}
+	down := Problem{Code: RuntimeDown, Object: Node("n"), Message: "containerd has exited"}
+	longer := Problem{Code: MountFailed, Object: web, Message: "no space for another volume"}
+
+	for name, tc := range map[string]struct{ first, second, want []Problem }{
+		"a repetition":                  {[]Problem{mount}, []Problem{mount}, []Problem{mount}},
+		"a message that contains other": {[]Problem{longer}, []Problem{mount}, []Problem{mount, longer}},
+		"a cause of one pod":            {[]Problem{webSync, dbSync}, []Problem{mount}, []Problem{dbSync, mount}},
+		"a cause of the node":           {[]Problem{webSync, dbSync, notReady}, []Problem{down}, []Problem{down}},
+		"no cause":                      {[]Problem{webSync}, []Problem{notReady}, []Problem{notReady, webSync}},
+	} {
+		if diff := cmp.Diff(tc.want, Merge(tc.first, tc.second)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package control
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -48,7 +49,7 @@ func (r *StatusRegistry) SetProblems(reporter string, problems []health.Problem)
 	before := r.problems[reporter]
 	for i, p := range problems {
 		since := time.Now()
-		j := slices.IndexFunc(before, func(b health.Problem) bool { return b.Object == p.Object && b.Message == p.Message })
+		j := slices.IndexFunc(before, func(b health.Problem) bool { return b.Key() == p.Key() })
 		if j >= 0 {
 			since = before[j].Since
 		}
@@ -76,16 +77,9 @@ func (r *StatusRegistry) Components() []Component {
 	return slices.Clone(r.components)
 }
 
-// Problems returns all problems, sorted by file and line. The result is never nil.
+// Problems returns the problems of all reporters, as [health.Merge] joins them.
 func (r *StatusRegistry) Problems() []health.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := []health.Problem{}
-	for _, problems := range r.problems {
-		all = append(all, problems...)
-	}
-	slices.SortFunc(all, func(x, y health.Problem) int {
-		return cmp.Or(cmp.Compare(x.File, y.File), cmp.Compare(x.Line, y.Line), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Message, y.Message))
-	})
-	return all
+	return health.Merge(slices.Collect(maps.Values(r.problems))...)
 }

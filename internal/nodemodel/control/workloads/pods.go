@@ -6,6 +6,8 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -26,6 +28,12 @@ func ContainerStatuses(pod *v1.Pod) []*v1.ContainerStatus {
 		}
 	}
 	return all
+}
+
+// Condition returns a condition of a pod, or zero.
+func Condition(pod *v1.Pod, kind v1.PodConditionType) v1.PodCondition {
+	_, c := podutil.GetPodCondition(&pod.Status, kind)
+	return ptr.Deref(c, v1.PodCondition{})
 }
 
 // IsFailedWait reports whether a container waits because of a failure, and not merely to be started.

@@ -113,9 +113,9 @@ func TestSlowStart(t *testing.T) {
 	}
 	for name, tc := range map[string]struct{ spec, status, since, want string }{
 		"within the probe's time":  {probe(30), starting, "11:56", ""},
-		"beyond the probe's time":  {probe(30), starting, "11:54", down + "not ready"},
-		"started, but not ready":   {probe(30), started, "11:56", down + "not ready"},
-		"a probe that takes a day": {probe(8640), starting, "11:49", down + "not ready"},
+		"beyond the probe's time":  {probe(30), starting, "11:54", down + "container c runs, but is not ready"},
+		"started, but not ready":   {probe(30), started, "11:56", down + "container c runs, but is not ready"},
+		"a probe that takes a day": {probe(8640), starting, "11:49", down + "container c runs, but is not ready"},
 		"in an init container": {
 			"initContainers: [{name: i}]", "initContainerStatuses: [{name: i, state: {running: {}}}]", "11:56", down + "init container i has not finished",
 		},
@@ -129,13 +129,14 @@ func TestSlowStart(t *testing.T) {
 
 func TestPodAtWork(t *testing.T) {
 	const running, waiting = "state: {running: {}}", "state: {waiting: {reason: PodInitializing}}"
-	const unhealthy = "error PodNotReady Job ns/j: not ready"
+	const unhealthy = "error PodNotReady Job ns/j: "
 	for name, tc := range map[string]struct{ spec, status, want string }{
 		"in an init container":   {"", "initContainerStatuses: [{name: i, " + running + "}], " + container(waiting), ""},
 		"one container finished": {"", "containerStatuses: [{name: a, state: {terminated: {}}}, {name: b, " + running + "}]", ""},
-		"nothing runs":           {"", container(waiting), unhealthy},
+		"nothing runs":           {"", container(waiting), unhealthy + "a pod is still starting"},
 		"only a sidecar runs": {
-			"initContainers: [{name: i, restartPolicy: Always}]", "initContainerStatuses: [{name: i, " + running + "}], " + container(waiting), unhealthy,
+			"initContainers: [{name: i, restartPolicy: Always}]", "initContainerStatuses: [{name: i, " + running + "}], " + container(waiting),
+			unhealthy + "container i runs, but is not ready",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -41,7 +42,7 @@ func (e *evaluation) claimProblems(known []health.Problem) []health.Problem {
 	for _, claim := range e.Claims {
 		object := workloads.Claim(claim.Namespace, claim.Name)
 		p := health.Problem{Code: health.ClaimUnbound, Severity: health.Warning, Object: object, Hint: "see " + e.command("describe", object)}
-		event := e.lastEvent(objectref.Of(claim), "ProvisioningFailed", "FailedBinding", "VolumeMismatch")
+		event := e.evidence.Warnings.Last(objectref.Of(claim), time.Time{}, "ProvisioningFailed", "FailedBinding", "VolumeMismatch")
 		switch {
 		case reported.Has(object):
 			continue

@@ -10,12 +10,12 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 const (
@@ -43,10 +43,10 @@ func (e *evaluation) containerProblems(pod *v1.Pod) []health.Problem {
 		}
 	}
 	// If the OOM killer kills a process and the container survives, only an event shows the kill.
-	kill := e.lastEvent(eventSubject(pod), reason.OOMKilling)
-	if kill != nil && !health.Has(problems, health.OutOfMemory) && e.Now.Sub(lastSeen(kill)) <= recent {
+	kill := e.evidence.Warnings.Last(diagnosis.Subject(pod), e.Now.Add(-recent), reason.OOMKilling)
+	if kill != nil && !health.Has(problems, health.OutOfMemory) {
 		p := health.Problem{
-			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: memoryRemedy(pod), Since: lastSeen(kill),
+			Code: health.OutOfMemory, Severity: health.Warning, Message: kill.Message, Hint: memoryRemedy(pod), Since: diagnosis.LastSeen(kill),
 		}
 		if remedy, ok := e.hostOutOfMemory(pod, "", p.Since); ok {
 			p.Message = "a process was killed because the host ran out of memory"
@@ -114,16 +114,17 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 	if exit == nil {
 		return health.Problem{}, false
 	}
+	end := e.evidence.Ending(pod, s.Name, exit)
 	p := health.Problem{
-		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit), Message: e.describeExit(s.Name, exit), Log: logOf(s),
+		Code: health.CrashLoop, Severity: e.exitSeverity(pod, s, exit, end), Message: end.Cause, Log: diagnosis.LogOf(s),
 		Hint: previousLog(pod, s.Name),
 	}
 	if s.RestartCount == 0 && s.State.Terminated != nil { // there is no previous run
 		p.Hint = e.describePod(pod)
 	}
 
-	switch record, failed := e.recorded(exit); {
-	case e.ranOutOfMemory(exit):
+	switch {
+	case end.By == journal.Kernel:
 		p.Code = health.OutOfMemory
 		p.Hint = memoryRemedy(pod)
 		p.Since = exit.FinishedAt.Time
@@ -143,11 +144,7 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 		if strings.Contains(exit.Message, "/run/secrets/kubernetes.io") {
 			p.Hint = `Kubernetes mounts a token below /run/secrets: add "automountServiceAccountToken: false" to the pod's spec, or choose another mountPath`
 		}
-	case failed && record.EndedBy != journal.Itself && record.EndedBy != journal.Signal:
-		p.Message = "container " + s.Name + " " + record.Cause
-		p.Hint = e.describePod(pod)
-	case !e.isStandalone() && e.failsLiveness(pod, exit):
-		p.Message = "container " + s.Name + " is restarted because its liveness probe fails"
+	case end.By != journal.Itself:
 		p.Hint = e.describePod(pod)
 	case exit.ExitCode == 0:
 		p.Hint = "a command that finishes belongs in a Job"
@@ -163,12 +160,9 @@ func (e *evaluation) exitedContainer(pod *v1.Pod, s *v1.ContainerStatus) (_ heal
 }
 
 // exitSeverity returns "" unless a container's last exit is part of a failure that goes on.
-func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.ContainerStateTerminated) health.Severity {
+func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.ContainerStateTerminated, end diagnosis.Ending) health.Severity {
 	lastRun := exit.FinishedAt.Sub(exit.StartedAt.Time)
-	// A standalone node's journal knows which exits were failures. In a cluster, all count.
-	record, failed := e.recorded(exit)
-	interrupted := e.isStandalone() && !failed
-	looping := s.RestartCount >= loopRestarts && lastRun < recent && !interrupted && record.Count != 1
+	looping := s.RestartCount >= loopRestarts && lastRun < recent && !end.Interrupted && end.Count != 1
 
 	if waiting := s.State.Waiting; waiting != nil {
 		if waiting.Reason == reason.CrashLoopBackOff {
@@ -179,11 +173,11 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 
 	running := s.State.Running
 	if running == nil {
-		if interrupted && !diagnosis.NeverStarted(exit) {
+		if end.Interrupted && !diagnosis.NeverStarted(exit) {
 			return "" // It has ended with the node. Whatever delays its start is another problem.
 		}
 		// After a single crash, a container is terminated until the kubelet starts it again.
-		expectsStart := record.Count == 1 && serves(pod) && !diagnosis.NeverStarted(exit)
+		expectsStart := end.Count == 1 && serves(pod) && !diagnosis.NeverStarted(exit)
 		waited := min(e.Now.Sub(e.Started), e.Now.Sub(exit.FinishedAt.Time))
 		if exit.ExitCode != 0 && (!expectsStart || waited >= startGrace) {
 			return health.Error
@@ -201,14 +195,6 @@ func (e *evaluation) exitSeverity(pod *v1.Pod, s *v1.ContainerStatus, exit *v1.C
 	return health.Warning
 }
 
-// failsLiveness reports whether a liveness probe failed during a run. A cluster has no better evidence.
-func (e *evaluation) failsLiveness(pod *v1.Pod, run *v1.ContainerStateTerminated) bool {
-	return slices.ContainsFunc(e.events[eventSubject(pod)], func(event *v1.Event) bool {
-		isLivenessFailure := event.Reason == reason.Unhealthy && reason.ProbeIn(event.Message) == reason.LivenessProbe
-		return isLivenessFailure && !lastSeen(event).Before(run.StartedAt.Time)
-	})
-}
-
 // memoryRemedy returns the remedy for a pod that has reached a memory limit.
 func memoryRemedy(pod *v1.Pod) shellword.Remedy {
 	for _, v := range pod.Spec.Volumes {
@@ -217,34 +203,6 @@ func memoryRemedy(pod *v1.Pod) shellword.Remedy {
 		}
 	}
 	return moreMemory
-}
-
-func (e *evaluation) describeExit(container string, exit *v1.ContainerStateTerminated) string {
-	switch {
-	case e.ranOutOfMemory(exit):
-		return "container " + container + " ran out of memory"
-	case diagnosis.NeverStarted(exit):
-		return fmt.Sprintf("%s: container %s cannot start", diagnosis.StartCause(exit.Message), container)
-	default:
-		return fmt.Sprintf("container %s exited with code %d", container, exit.ExitCode)
-	}
-}
-
-// ranOutOfMemory reports whether the OOM killer has ended a run. The runtime's reason can be left from an earlier
-// kill, so the journal's record decides if there is one.
-func (e *evaluation) ranOutOfMemory(exit *v1.ContainerStateTerminated) bool {
-	if record, _ := e.recorded(exit); record.EndedBy != "" {
-		return record.EndedBy == journal.Kernel
-	}
-	return exit.Reason == reason.OOMKilled && (exit.ExitCode != 0 || !e.isStandalone())
-}
-
-// logOf refers to the log of a container's last completed run, if that run started.
-func logOf(s *v1.ContainerStatus) health.Log {
-	if exit := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); diagnosis.NeverStarted(exit) {
-		return health.Log{}
-	}
-	return health.Log{Container: s.Name, Previous: s.State.Terminated == nil}
 }
 
 // afterLast returns what follows the last occurrence of any of the separators, or else all of text.

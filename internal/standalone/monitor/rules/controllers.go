@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // jobProblems reports failed Jobs. Of a CronJob's Jobs, only the last finished Job counts.
@@ -164,7 +165,7 @@ func (e *evaluation) createProblems() []health.Problem {
 		if workload.IsBacklog(event.Message) {
 			continue // A backlog is reported through the pods that wait.
 		}
-		if rejected[owner] == nil || lastSeen(event).After(lastSeen(rejected[owner])) {
+		if rejected[owner] == nil || diagnosis.LastSeen(event).After(diagnosis.LastSeen(rejected[owner])) {
 			rejected[owner] = event
 		}
 	}
@@ -176,7 +177,7 @@ func (e *evaluation) createProblems() []health.Problem {
 	for _, pod := range e.Pods {
 		owner := e.owners.OfPod(pod)
 		event := rejected[owner]
-		if event != nil && !lastSeen(event).After(pod.CreationTimestamp.Time) {
+		if event != nil && !diagnosis.LastSeen(event).After(pod.CreationTimestamp.Time) {
 			delete(rejected, owner)
 		}
 	}

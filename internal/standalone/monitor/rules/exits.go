@@ -11,20 +11,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // failedStart is the run time below which an exit counts as a failed start. Many programs exit until their
 // database is up, as after each reboot, so failed starts are a problem only while they go on.
 const failedStart = 10 * time.Second
-
-// recorded returns the journal's record of a run, if the run has failed.
-func (e *evaluation) recorded(run *v1.ContainerStateTerminated) (_ journal.Exit, failed bool) {
-	_, id, _ := strings.Cut(run.ContainerID, "://")
-	if i := slices.IndexFunc(e.Exits, func(x journal.Exit) bool { return x.ContainerID == id }); i >= 0 {
-		return e.Exits[i], e.Exits[i].Failed()
-	}
-	return journal.Exit{}, false
-}
 
 // crashProblems warns of the last crash of each workload that has recently recovered from one. causes are
 // the problems found so far. A pod that was replaced since, and a task that may be retried, need no warning.
@@ -62,9 +54,9 @@ func (e *evaluation) crashProblems(causes []health.Problem) []health.Problem {
 func (e *evaluation) hiddenOOMKills(pod *v1.Pod) []health.Problem {
 	for _, s := range workloads.ContainerStatuses(pod) {
 		exit := s.State.Terminated
-		if exit != nil && e.ranOutOfMemory(exit) && e.Now.Sub(exit.FinishedAt.Time) <= recent {
+		if exit != nil && e.evidence.Ending(pod, s.Name, exit).By == journal.Kernel && e.Now.Sub(exit.FinishedAt.Time) <= recent {
 			return []health.Problem{{
-				Code: health.OutOfMemory, Severity: health.Warning, Since: exit.FinishedAt.Time, Hint: memoryRemedy(pod), Log: logOf(s),
+				Code: health.OutOfMemory, Severity: health.Warning, Since: exit.FinishedAt.Time, Hint: memoryRemedy(pod), Log: diagnosis.LogOf(s),
 				Message: "container " + s.Name + " ran out of memory and still exited with code 0, so its work may be incomplete",
 			}}
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // expiredJobProblems reports the declared Jobs that have recently failed and been deleted by their TTL. The
@@ -22,10 +23,10 @@ func (e *evaluation) expiredJobProblems() []health.Problem {
 	for _, event := range e.Warnings {
 		involved := event.InvolvedObject
 		job := health.Object{Kind: involved.Kind, Namespace: objectref.Involved(event).Namespace, Name: involved.Name}
-		if !missing.Has(job) || !workloads.IsJobFailure(event) || e.Now.Sub(lastSeen(event)) > recent {
+		if !missing.Has(job) || !workloads.IsJobFailure(event) || e.Now.Sub(diagnosis.LastSeen(event)) > recent {
 			continue
 		}
-		if failures[job] == nil || lastSeen(event).After(lastSeen(failures[job])) {
+		if failures[job] == nil || diagnosis.LastSeen(event).After(diagnosis.LastSeen(failures[job])) {
 			failures[job] = event
 		}
 	}
@@ -33,7 +34,7 @@ func (e *evaluation) expiredJobProblems() []health.Problem {
 	var problems []health.Problem
 	for job, event := range failures {
 		problems = append(problems, health.Problem{
-			Code: health.JobFailed, Severity: health.Warning, Object: job, Since: lastSeen(event),
+			Code: health.JobFailed, Severity: health.Warning, Object: job, Since: diagnosis.LastSeen(event),
 			Message: "a run failed (" + event.Reason + "), and ttlSecondsAfterFinished has deleted the Job",
 			Hint:    "remove the cause; the Job runs again when its manifest changes; this warning ends after ten minutes",
 		})

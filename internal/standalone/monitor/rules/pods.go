@@ -10,17 +10,16 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // podProblems returns the problems of all pods, each attributed to its workload. causes are the problems
@@ -232,7 +231,7 @@ func createdAt(pod *v1.Pod) time.Time {
 func (e *evaluation) failure(pod *v1.Pod) (string, health.Log) {
 	for _, s := range workloads.ContainerStatuses(pod) {
 		if exit := s.State.Terminated; exit != nil && exit.ExitCode != 0 {
-			return e.describeExit(s.Name, exit), logOf(s)
+			return e.evidence.Ending(pod, s.Name, exit).Cause, diagnosis.LogOf(s)
 		}
 	}
 	return cmp.Or(pod.Status.Message, "the pod has failed"), health.Log{}
@@ -240,12 +239,7 @@ func (e *evaluation) failure(pod *v1.Pod) (string, health.Log) {
 
 // unreadyPod reports a pod that is not ready although none of its containers has failed.
 func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
-	p := health.Problem{Code: health.PodNotReady, Message: "a pod is still starting", Since: createdAt(pod), Hint: e.describePod(pod)}
-	if name := pod.Spec.SchedulerName; pod.Spec.NodeName == "" && name != "" && name != v1.DefaultSchedulerName {
-		p.Message = fmt.Sprintf("waiting for the scheduler %q", name)
-		p.Hint = "unless you run that scheduler, remove spec.schedulerName"
-	}
-
+	p := health.Problem{Code: health.PodNotReady, Since: createdAt(pod), Hint: e.describePod(pod)}
 	for _, c := range pod.Status.Conditions {
 		switch {
 		case c.Type == v1.PodReady && c.Status == v1.ConditionTrue, c.Reason == v1.PodReasonSchedulingGated:
@@ -256,7 +250,6 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 				Hint: unschedulableHint(c.Message),
 			}}
 		case c.Type == v1.PodReady:
-			p.Message = cmp.Or(c.Message, p.Message)
 			p.Since = c.LastTransitionTime.Time
 		}
 	}
@@ -271,21 +264,14 @@ func (e *evaluation) unreadyPod(pod *v1.Pod) []health.Problem {
 	}
 
 	p.Severity = e.severityAfter(p.Since)
-	event := e.lastEvent(eventSubject(pod), reason.Unhealthy, reason.FailedMount, reason.FailedCreatePodSandBox, reason.NetworkNotReady)
-	initContainer := runningInitContainer(pod)
-	switch {
-	case initContainer != "":
-		p.Message = "init container " + initContainer + " has not finished"
-	case event == nil || lastSeen(event).Before(p.Since):
-		// No event explains the present state.
-	case event.Reason == reason.Unhealthy:
-		p.Message = "the " + reason.ProbeIn(event.Message) + " probe fails" // the event may quote the probe's output
-	default:
-		p.Message = event.Message
-		if deniedSysctl.MatchString(event.Message) {
-			p.Hint = "the AppArmor profile of the system container around this node denies it: on the outer host, " +
-				"upgrade to lxc-pve 6.0.5-2 or Incus 6.19, and restart the container"
-		}
+	p.Message = e.evidence.Pod(pod, p.Since).Cause
+	switch scheduler := pod.Spec.SchedulerName; {
+	case pod.Spec.NodeName == "" && scheduler != "" && scheduler != v1.DefaultSchedulerName:
+		p.Message = fmt.Sprintf("waiting for the scheduler %q", scheduler)
+		p.Hint = "unless you run that scheduler, remove spec.schedulerName"
+	case deniedSysctl.MatchString(p.Message):
+		p.Hint = "the AppArmor profile of the system container around this node denies it: on the outer host, " +
+			"upgrade to lxc-pve 6.0.5-2 or Incus 6.19, and restart the container"
 	}
 	return []health.Problem{p}
 }
@@ -312,28 +298,8 @@ func startupAllowance(pod *v1.Pod) time.Duration {
 	return time.Duration(min(seconds, int64(deadline.Seconds()))) * time.Second
 }
 
-// runningInitContainer returns the name of the init container that a pod waits for, or "". A pod does not
-// wait for a sidecar to finish.
-func runningInitContainer(pod *v1.Pod) string {
-	for _, c := range pod.Spec.InitContainers {
-		isSidecar := ptr.Deref(c.RestartPolicy, "") == v1.ContainerRestartPolicyAlways
-		isRunning := slices.ContainsFunc(pod.Status.InitContainerStatuses, func(s v1.ContainerStatus) bool {
-			return s.Name == c.Name && s.State.Running != nil
-		})
-		if isRunning && !isSidecar {
-			return c.Name
-		}
-	}
-	return ""
-}
-
 func (e *evaluation) describePod(pod *v1.Pod) shellword.Remedy {
 	return "see " + e.command("describe", health.Pod(pod.Namespace, pod.Name))
-}
-
-// eventSubject returns the ID that a pod's events refer to. The events of a mirror pod have the static pod's UID.
-func eventSubject(pod *v1.Pod) objectref.ID {
-	return objectref.Resolve(pod, cmp.Or(types.UID(pod.Annotations[staticpod.MirrorAnnotation]), pod.UID))
 }
 
 // unschedulableHint returns the remedy for the scheduler's message.

@@ -21,7 +21,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -29,6 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/portcheck"
 )
@@ -102,13 +102,13 @@ type evaluation struct {
 	workloads []workloads.Workload
 	owners    workloads.Owners
 	pods      map[health.Object]*v1.Pod
-	events    map[objectref.ID][]*v1.Event // by involved object, newest first
+	evidence  diagnosis.Evidence
 }
 
 // Evaluate returns all problems, including the reported ones, in the order of [health.Sort].
 // Those that the owner has silenced are marked.
 func Evaluate(in Input) []health.Problem {
-	in.Reported = withoutRuntimeSymptoms(in.Reported)
+	in.Reported = health.Merge(in.Reported)
 	e := newEvaluation(in)
 	// podProblems adds the reported problems of pods back, on their workloads. The order of the rules matters:
 	// a rule that receives the problems found so far omits the symptoms of those problems.
@@ -151,29 +151,12 @@ func newEvaluation(in Input) *evaluation {
 		workloads: in.Workloads(),
 		owners:    in.Owners(),
 		pods:      make(map[health.Object]*v1.Pod, len(in.Pods)),
-		events:    map[objectref.ID][]*v1.Event{},
+		evidence:  diagnosis.Evidence{HasJournal: !in.Started.IsZero(), Exits: in.Exits, Warnings: diagnosis.NewWarnings(in.Warnings)},
 	}
 	for _, pod := range in.Pods {
 		e.pods[health.Pod(pod.Namespace, pod.Name)] = pod
 	}
-	for _, event := range in.Warnings {
-		involved := objectref.Involved(event)
-		e.events[involved] = append(e.events[involved], event)
-	}
-	for _, events := range e.events {
-		slices.SortStableFunc(events, func(a, b *v1.Event) int { return lastSeen(b).Compare(lastSeen(a)) })
-	}
 	return e
-}
-
-// withoutRuntimeSymptoms drops the kubelet's problems that only follow from a runtime that is down.
-func withoutRuntimeSymptoms(reported []health.Problem) []health.Problem {
-	if !health.Has(reported, health.RuntimeDown) {
-		return reported
-	}
-	return slices.DeleteFunc(slices.Clone(reported), func(p health.Problem) bool {
-		return p.Code == health.NodeNotReady || p.Code == health.PodSyncFailed || p.Code == health.ProbeCannotRun
-	})
 }
 
 // isStandalone reports whether the input is from a standalone node rather than from a cluster.
@@ -189,23 +172,6 @@ func (e *evaluation) isOngoingError(code health.Code, object health.Object) bool
 	return slices.ContainsFunc(e.Ongoing, func(p health.Problem) bool {
 		return p.Code == code && p.Object == object && p.IsError()
 	})
-}
-
-// lastEvent returns an object's newest warning that has one of the reasons, or nil.
-func (e *evaluation) lastEvent(object objectref.ID, reasons ...string) *v1.Event {
-	for _, event := range e.events[object] {
-		if slices.Contains(reasons, event.Reason) {
-			return event
-		}
-	}
-	return nil
-}
-
-func lastSeen(e *v1.Event) time.Time {
-	if e.Series != nil {
-		return e.Series.LastObservedTime.Time
-	}
-	return cmp.Or(e.LastTimestamp.Time, e.EventTime.Time)
 }
 
 // severityAfter returns the severity of a state that often ends by itself.

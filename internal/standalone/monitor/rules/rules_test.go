@@ -137,7 +137,7 @@ func TestPod(t *testing.T) {
 		"after a long run":         {status: running(3, "11:59:55", "exitCode: 1, startedAt: "+at("01:00"))},
 		"killed by its probe": {
 			status: running(3, "11:59:55", "startedAt: "+at("11:58")), event: event("p", "Unhealthy", "11:59", "Liveness probe failed: hunter2"),
-			want: "warning CrashLoop: container c is restarted because its liveness probe fails, 3 restarts",
+			want: "warning CrashLoop: container c was killed because its liveness probe failed, 3 restarts",
 		},
 		"cannot start": {
 			status: container(`lastState: {terminated: {reason: StartError, exitCode: 128, message: "runc failed: unable to start container process: no file"}}, ` + backoff),
@@ -222,7 +222,7 @@ func TestRemedyOfConfigError(t *testing.T) {
 func TestDeniedSysctlHasARemedy(t *testing.T) {
 	const message = "error during container init: open sysctl net.ipv4.ip_unprivileged_port_start file: reopen fd 8: permission denied"
 	in := input(t, pod("p", "", unready("11:55")), event("p", "FailedCreatePodSandBox", "11:59", message))
-	if problems := expect(t, in, "warning PodNotReady Pod ns/p: "+message); !strings.Contains(string(problems[0].Hint), "lxc-pve") {
+	if problems := expect(t, in, "warning PodNotReady Pod ns/p: a pod cannot start: "+message); !strings.Contains(string(problems[0].Hint), "lxc-pve") {
 		t.Errorf("the remedy is %q", problems[0].Hint)
 	}
 }

@@ -11,13 +11,14 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	kubeworkload "github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
 // checkClaims returns an error if an unschedulable pod waits for a claim that
 // does not exist, or whose class has neither a StorageClass nor a PersistentVolume.
 // If the API cannot be queried, the pod keeps waiting.
 func checkClaims(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) error {
-	if c := condition(pod, v1.PodScheduled); c == nil || c.Reason != v1.PodReasonUnschedulable {
+	if workloads.Condition(pod, v1.PodScheduled).Reason != v1.PodReasonUnschedulable {
 		return nil
 	}
 	for _, v := range pod.Spec.Volumes {

@@ -9,8 +9,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/unschedulable"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/diagnosis"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // A verdict is the outcome of a run, as far as a pod's status determines it.
@@ -41,9 +42,8 @@ func evaluate(pod *v1.Pod) verdict {
 	if pod.Status.Reason == reason.UnsupportedField {
 		return verdict{decided: true, code: CodeRejected, message: pod.Status.Reason + ": " + pod.Status.Message}
 	}
-	scheduled := condition(pod, v1.PodScheduled)
-	isUnschedulable := scheduled != nil && scheduled.Status == v1.ConditionFalse && scheduled.Reason == v1.PodReasonUnschedulable
-	if isUnschedulable && !mayBecomeSchedulable(pod, scheduled.Message) {
+	scheduled := workloads.Condition(pod, v1.PodScheduled)
+	if scheduled.Status == v1.ConditionFalse && scheduled.Reason == v1.PodReasonUnschedulable && !mayBecomeSchedulable(pod, scheduled.Message) {
 		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + scheduled.Message}
 	}
 	for _, c := range statuses(pod) {
@@ -139,15 +139,6 @@ func isSidecar(pod *v1.Pod, container string) bool {
 // statuses returns the statuses of all containers, in start order.
 func statuses(pod *v1.Pod) []v1.ContainerStatus {
 	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
-}
-
-func condition(pod *v1.Pod, conditionType v1.PodConditionType) *v1.PodCondition {
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == conditionType {
-			return c
-		}
-	}
-	return nil
 }
 
 // describeEvent returns an event as a progress message, or "" if the event is not worth reporting.

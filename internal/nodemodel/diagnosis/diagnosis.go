@@ -1,5 +1,5 @@
-// Package diagnosis says from a container's status why the container does not run. Rollouts, problems and
-// one-shot runs share it, and differ only in how long they wait. All functions are pure.
+// Package diagnosis says why a pod or a container is down, from its status, its warnings and the journal of exits.
+// Rollouts, problems and one-shot runs share it, and differ only in how long they wait. All functions are pure.
 package diagnosis
 
 import (
@@ -18,9 +18,11 @@ type Kind int
 const (
 	// None means that the container runs, has succeeded, or is about to start.
 	None Kind = iota
+	// Unschedulable means that the scheduler has found no node for the pod.
+	Unschedulable
 	// NoImage means that the image is not available.
 	NoImage
-	// CannotStart means that the container cannot be created, or its process not be executed.
+	// CannotStart means that the sandbox or the container cannot be created, or the process not be executed.
 	CannotStart
 	// Crashed means that the container is down after an exit.
 	Crashed
@@ -35,7 +37,7 @@ type Finding struct {
 	Exit *v1.ContainerStateTerminated
 }
 
-// Container diagnoses a container.
+// Container diagnoses a container from its status alone.
 func Container(s *v1.ContainerStatus) Finding {
 	waiting := cmp.Or(s.State.Waiting, &v1.ContainerStateWaiting{})
 	cause := cmp.Or(waiting.Message, waiting.Reason)
