@@ -87,7 +87,10 @@ func (f Findings) Problems() []manifest.Problem {
 	}
 	problems := slices.Concat(losses, f.holds)
 	for _, r := range f.immutable {
-		problems = append(problems, r.Problems...)
+		// A move of the data deletes the workloads, so their immutable fields need no remedy of their own.
+		if len(losses) == 0 || !rollout.IsLongRunning(r.Key) {
+			problems = append(problems, r.Problems...)
+		}
 	}
 	return problems
 }

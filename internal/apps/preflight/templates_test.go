@@ -1,10 +1,14 @@
 package preflight
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 func TestRemedyForManyReplicasIsBounded(t *testing.T) {
@@ -62,5 +66,28 @@ func TestChartGrowsTheClaimsOfAStatefulSet(t *testing.T) {
 		if got != tc.want || len(found.Immutable()) != len(found.Problems()) {
 			t.Errorf("%s: got %q for %v, want %q", name, got, found.Immutable(), tc.want)
 		}
+	}
+}
+
+func TestRenamedClaimTemplateHasOneRemedy(t *testing.T) {
+	loss := manifest.Problem{Message: "the new claim is empty"}
+	rejection := func(group, kind string) applier.Rejection {
+		key := manifest.Key{Group: group, Kind: kind, Namespace: "default", Name: "db"}
+		return applier.Rejection{Key: key, Problems: []manifest.Problem{{Message: kind + " is immutable"}}, Immutable: true}
+	}
+	messages := func(f Findings) (all []string) {
+		for _, p := range f.Problems() {
+			all = append(all, p.Message)
+		}
+		return all
+	}
+
+	found := Findings{immutable: []applier.Rejection{rejection("apps", "StatefulSet"), rejection("", "Service")}}
+	if got, want := messages(found), []string{"StatefulSet is immutable", "Service is immutable"}; !slices.Equal(got, want) {
+		t.Errorf("without a loss: got %q, want %q", got, want)
+	}
+	found.Data.Problems = []manifest.Problem{loss}
+	if got, want := messages(found), []string{loss.Message, "Service is immutable"}; !slices.Equal(got, want) {
+		t.Errorf("with a loss: got %q, want %q", got, want)
 	}
 }
