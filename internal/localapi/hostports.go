@@ -45,8 +45,7 @@ func publicationsOf(service *core.Service, port core.ServicePort) []publication 
 		add(portlist.Port(port.Port), "external")
 	}
 	if spec.Type == core.ServiceTypeLoadBalancer {
-		requested := loadbalancer.RequestedAddresses(&corev1.Service{ObjectMeta: service.ObjectMeta, Spec: corev1.ServiceSpec{LoadBalancerIP: spec.LoadBalancerIP}})
-		add(portlist.Port(port.Port), fmt.Sprintf("load balancer %q at %q", ptr.Deref(spec.LoadBalancerClass, ""), requested))
+		add(portlist.Port(port.Port), fmt.Sprintf("load balancer %q at %q", ptr.Deref(spec.LoadBalancerClass, ""), requestedAddresses(service)))
 	}
 	switch {
 	case port.NodePort == 0 && allocatesNodePorts(service):
@@ -55,6 +54,10 @@ func publicationsOf(service *core.Service, port core.ServicePort) []publication 
 		add(portlist.Port(port.NodePort), "node")
 	}
 	return all
+}
+
+func requestedAddresses(service *core.Service) string {
+	return loadbalancer.RequestedAddresses(&corev1.Service{ObjectMeta: service.ObjectMeta, Spec: corev1.ServiceSpec{LoadBalancerIP: service.Spec.LoadBalancerIP}})
 }
 
 // unlistedPorts returns, by the index of each port of service, the ports of the host that a write would newly publish
@@ -80,6 +83,10 @@ func unlistedPorts(service, old *core.Service, listed portlist.List) map[int][]p
 func limitPorts(service, old *core.Service, namespace *corev1.Namespace) error {
 	if !sets.New(old.Spec.ExternalIPs...).HasAll(service.Spec.ExternalIPs...) { //nolint:staticcheck // deprecated, but still served
 		return errors.New("spec.externalIPs: only the node's owner may set external IPs in this namespace; use the type LoadBalancer")
+	}
+	// A request for an address takes it from the Service that has the port on all addresses.
+	if requested := requestedAddresses(service); requested != "" && requested != requestedAddresses(old) {
+		return errors.New("only the node's owner may request an address in this namespace; remove spec.loadBalancerIP or the annotation that requests it")
 	}
 
 	listed := portlist.Of(namespace)

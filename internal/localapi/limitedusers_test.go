@@ -89,12 +89,13 @@ func testHostPorts(t *testing.T, s *Server) {
 	owner, user := limitedNamespace(t, s, "host-ports")
 
 	for spec, wantErr := range map[string]string{
-		"type: LoadBalancer, ports: [{port: 22}]":                           `"holdfast kubectl annotate --overwrite namespace host-ports holdfast.dev/host-ports=22,8080,30080"`,
-		"type: LoadBalancer, loadBalancerClass: a.b/c, ports: [{port: 22}]": "not listed port 22 ",
-		"type: LoadBalancer, ports: [{port: 8080, nodePort: 30081}]":        "not listed port 30081 ",
-		"type: NodePort, ports: [{port: 80, nodePort: 30081}]":              "not listed port 30081 ",
-		"type: NodePort, ports: [{port: 8080}]":                             "8080,30000-32767",
-		"externalIPs: [192.0.2.1], ports: [{port: 8080}]":                   "spec.externalIPs",
+		"type: LoadBalancer, ports: [{port: 22}]":                              `"holdfast kubectl annotate --overwrite namespace host-ports holdfast.dev/host-ports=22,8080,30080"`,
+		"type: LoadBalancer, loadBalancerClass: a.b/c, ports: [{port: 22}]":    "not listed port 22 ",
+		"type: LoadBalancer, ports: [{port: 8080, nodePort: 30081}]":           "not listed port 30081 ",
+		"type: NodePort, ports: [{port: 80, nodePort: 30081}]":                 "not listed port 30081 ",
+		"type: NodePort, ports: [{port: 8080}]":                                "8080,30000-32767",
+		"type: LoadBalancer, loadBalancerIP: 192.0.2.1, ports: [{port: 8080}]": "may request an address",
+		"externalIPs: [192.0.2.1], ports: [{port: 8080}]":                      "spec.externalIPs",
 	} {
 		user.apply("services", "rejected", spec, wantErr)
 	}

@@ -17,7 +17,7 @@ const (
 	exceptHelmChart = "The account can test the release of a HelmChart, but cannot upgrade it, roll it back or uninstall it."
 	exceptSameName  = "A HelmChart replaces the account's release of the same name, and its history, instead of upgrading it."
 	exceptUnread    = "If the account's `helm upgrade` renames a workload, the new pod can start before the old one has stopped, as in a cluster."
-	exceptPorts     = "The account can publish only the ports that you have listed, and no `externalIPs`."
+	exceptPorts     = "The account can publish only the ports that you have listed, and cannot choose their addresses with `externalIPs` or `loadBalancerIP`."
 	exceptClaims    = "The account cannot delete a claim that your files or charts define, including the claims of their StatefulSets."
 	exceptName      = "A HelmChart that downloads from the account's Service must name that Service with `.svc`."
 	exceptLimits    = "The size of the account's objects and the amount of its Events are limited."
