@@ -69,20 +69,51 @@ func (c *Controller) refresh(ctx context.Context) error {
 // with is call for an application that has been applied.
 func (c *Controller) with(ctx context.Context, name string, f func(context.Context, *application) error) error {
 	return c.call(ctx, func(ctx context.Context) error {
-		switch a := c.apps[name]; {
-		case a == nil || c.input == nil:
-			return fmt.Errorf(`there is no application %q; "holdfast status" lists them`, name)
-		case c.locked:
-			return fmt.Errorf(`%w; see "holdfast status"`, errLocked)
-		case a.Active == nil:
-			return fmt.Errorf(`application %s has not been applied; see "holdfast status"`, name)
-		default:
-			if err := f(ctx, a); err != nil {
-				return fmt.Errorf("application %s: %w", name, err)
-			}
-			return nil
+		a, err := c.applied(name)
+		if err != nil {
+			return err
 		}
+		if err := f(ctx, a); err != nil {
+			return fmt.Errorf("application %s: %w", name, err)
+		}
+		return nil
 	})
+}
+
+// read is like with, for an f that changes nothing. It causes no round, unless there is a new input.
+func (c *Controller) read(ctx context.Context, name string, f func(*application)) error {
+	result := make(chan error, 1)
+	do := func(ctx context.Context) {
+		if c.latest.Load() != c.received {
+			_ = c.round(ctx) // The new input has requested another round, which reports any error that persists.
+		}
+		a, err := c.applied(name)
+		if err == nil {
+			f(a)
+		}
+		result <- err
+	}
+
+	select {
+	case c.reads <- do:
+		return <-result
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// applied returns an application that has been applied.
+func (c *Controller) applied(name string) (*application, error) {
+	switch a := c.apps[name]; {
+	case a == nil || c.input == nil:
+		return nil, fmt.Errorf(`there is no application %q; "holdfast status" lists them`, name)
+	case c.locked:
+		return nil, fmt.Errorf(`%w; see "holdfast status"`, errLocked)
+	case a.Active == nil:
+		return nil, fmt.Errorf(`application %s has not been applied; see "holdfast status"`, name)
+	default:
+		return a, nil
+	}
 }
 
 // List returns the applications after a scan of the sources.

@@ -95,6 +95,7 @@ type Controller struct {
 	views   atomic.Pointer[[]control.Application]
 	wake    notify.Signal
 	calls   chan call
+	reads   chan func(context.Context)
 	images  imageTracker
 	running sync.WaitGroup
 
@@ -164,6 +165,7 @@ func New(cfg Config) *Controller {
 		cfg:        cfg,
 		wake:       notify.NewSignal(),
 		calls:      make(chan call),
+		reads:      make(chan func(context.Context)),
 		places:     newPublished[workload.Places](),
 		down:       newPublished[heldWorkloads](),
 		privileged: newPublished[[]health.Object](),
@@ -214,6 +216,9 @@ func (c *Controller) Run(ctx context.Context) error {
 			return nil
 		case <-due:
 		case <-c.wake:
+		case read := <-c.reads:
+			read(ctx)
+			continue
 		case call := <-c.calls:
 			call.do(ctx)
 			published = call.published

@@ -27,11 +27,12 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 
 	var p plan
 	var suspended error
-	err := c.with(ctx, name, func(_ context.Context, a *application) error {
+	var hadFailed bool
+	err := c.read(ctx, name, func(a *application) {
 		p = planUpdate(a, opts)
 		suspended = a.checkRunning()
 		p.dryRun = opts.DryRun || suspended != nil
-		return nil
+		hadFailed = a.UpdateFailure != nil
 	})
 	if err != nil {
 		return nil, err
@@ -41,7 +42,7 @@ func (c *Controller) UpdateImages(ctx context.Context, name string, opts control
 	if err == nil && suspended != nil && !opts.DryRun && len(updates) > 0 {
 		return nil, fmt.Errorf("application %s: %w", name, suspended)
 	}
-	if !p.dryRun && ctx.Err() == nil {
+	if !p.dryRun && ctx.Err() == nil && (err != nil || hadFailed) {
 		// This fails only if the application has been removed meanwhile, or the agent stops.
 		_ = c.with(ctx, name, func(_ context.Context, a *application) error {
 			a.noteUpdate(err)
