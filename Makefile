@@ -278,7 +278,7 @@ verify: $(LINT) $(BIN)/tools/deadcode ## check generated files, go.mod, formatti
 
 check: lint verify unit ## what to run before sending a change
 
-outdated: ## list the pinned modules that have a newer patch version
+outdated: ## list Go and the pinned modules if they have a newer version
 	@./hack/outdated
 
 big: ## list the longest files and functions
