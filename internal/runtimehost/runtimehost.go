@@ -221,7 +221,7 @@ func (h *Host) net() podnet.Net {
 		SubnetIPv6: h.cfg.SubnetIPv6,
 		AgentPorts: h.cfg.NodePorts,
 		Access:     h.cfg.Access,
-		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
+		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), podnet.Namespace()),
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 )
 
 // TestNewUser follows a new user's first hour. Each step builds on the previous one.
-// It is not parallel, because all nodes of a host share the record of whether forwarding was off.
 func TestNewUser(t *testing.T) {
 	// Any program that starts a container changes the links and rules of the real host.
 	w := newIsolatedHost(t)

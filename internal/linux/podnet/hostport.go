@@ -3,10 +3,13 @@ package podnet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
@@ -29,6 +32,17 @@ const (
 	hostPortsWereAbsent  = "hostport-chains-were-absent"
 	hostPortsWerePresent = "hostport-chains-were-there"
 )
+
+// Namespace returns a name for the network namespace of this process, to which the state in the markers belongs.
+// The namespace of process 1 is "host".
+func Namespace() string {
+	// Each namespace has its own files in /proc/PID/net. Reading /proc/1/ns/net would need the right to trace process 1.
+	var own, first unix.Stat_t
+	if unix.Stat("/proc/thread-self/net/dev", &own) != nil || unix.Stat("/proc/1/net/dev", &first) != nil || own.Ino == first.Ino {
+		return "host"
+	}
+	return fmt.Sprint("netns-", own.Ino)
+}
 
 // marker returns the path of a marker file.
 func (n Net) marker(name string) string {

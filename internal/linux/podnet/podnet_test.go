@@ -420,3 +420,11 @@ func errorText(err error) string {
 	}
 	return err.Error()
 }
+
+func TestEachNamespaceHasItsOwnName(t *testing.T) {
+	outer := Namespace()
+	enterNewNamespace(t)
+	if inner := Namespace(); inner == outer || !strings.HasPrefix(inner, "netns-") {
+		t.Errorf("got %q in a new namespace, and %q outside", inner, outer)
+	}
+}
