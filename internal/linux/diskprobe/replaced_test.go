@@ -1,6 +1,11 @@
 package diskprobe
 
-import "testing"
+import (
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
 
 func compared(t *testing.T, host, container string) (Backing, Container) {
 	t.Helper()
@@ -62,6 +67,26 @@ func TestCompareWithContainer(t *testing.T) {
 		backing, c := compared(t, test.host, test.container)
 		if got := backing.Compare(c, VolumeMount{Point: "/data", SubPath: test.subPath}); got != test.want {
 			t.Errorf("%s: got %d, want %d", name, got, test.want)
+		}
+	}
+}
+
+// A server deletes its socket when it stops, and the container keeps the deleted one. This process stands for the container.
+func TestDeletedSocketIsNoReplacedDirectory(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	socket := filepath.Join(dir, "socket")
+	if err := unix.Mknod(socket, unix.S_IFSOCK|0o600, 0); err != nil {
+		t.Fatal(err)
+	}
+
+	for point, want := range map[string]Access{socket: UsesSame, dir: WritesOther} {
+		backing, c := compared(t, "2 1 8:17 / /srv rw - ext4 /dev/sdb1 rw\n", "11 10 8:17 /db//deleted "+point+" rw - ext4 /dev/sdb1 rw\n")
+		c.PID = "self"
+		if got := backing.Compare(c, VolumeMount{Point: point}); got != want {
+			t.Errorf("%s: got %d, want %d", point, got, want)
 		}
 	}
 }
