@@ -122,10 +122,10 @@ func (b Backing) Compare(c Container, v VolumeMount) Access {
 	switch {
 	case isDeleted && used.isShare() && b.hasFilesystemOf(used):
 		return UsesSame
-	case isDeleted && !used.isShare() && c.hasOtherThanDirectory(v.Point): // An editor deletes a file to save it, and a server its socket.
-		return UsesSame
 	case !used.readOnly && b.hasReplacedSubPath(c, used, v):
 		return WritesOther
+	case isDeleted && !used.isShare() && c.hasOtherThanDirectory(v.Point): // An editor deletes a file to save it, and a server its socket.
+		return UsesSame
 	case b.shows(used, v.Point, v.SubPath == "") && (!isDeleted || v.SubPath != ""):
 		return UsesSame
 	case !used.readOnly:
@@ -138,18 +138,19 @@ func (b Backing) Compare(c Container, v VolumeMount) Access {
 }
 
 // hasReplacedSubPath reports whether the directory that a container has as a subPath has been moved within its volume,
-// or deleted. It cannot tell if the subPath leads through a symlink, to another mount or to a share.
+// or deleted. A file counts once it has been written to since, because an editor replaces a file to save it.
+// The method cannot tell if the subPath leads through a symlink, to another mount or to a share.
 func (b Backing) hasReplacedSubPath(c Container, used *mount, v VolumeMount) bool {
 	if v.SubPath == "" || v.IsPrefix || len(b.mounts) == 0 || b.mounts[0].superblock != used.superblock || used.isShare() {
 		return false
 	}
 	isInPlace := strings.EqualFold(used.root, path.Join(b.mounts[0].directoryAt(b.dir), v.SubPath))
-	if isInPlace || c.hasOtherThanDirectory(v.Point) {
+	if isInPlace || (c.hasOtherThanDirectory(v.Point) && !c.hasWrittenLast(v.Point)) {
 		return false
 	}
 	dir, err := openBelow(b.dir, v.SubPath, unix.RESOLVE_BENEATH|unix.RESOLVE_NO_XDEV)
 	if err != nil {
-		return errors.Is(err, unix.ENOENT)
+		return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR)
 	}
 	defer dir.Close()
 	return true
@@ -252,6 +253,19 @@ func (c Container) hasOtherThanDirectory(name string) bool {
 	}
 	defer dir.Close()
 	return false
+}
+
+// hasWrittenLast reports whether the last change of a regular file of the container was a write. Moving or deleting a
+// file sets only its ctime.
+func (c Container) hasWrittenLast(name string) bool {
+	dir, err := openBelow("/proc/"+c.PID+"/root", path.Dir(name), unix.RESOLVE_IN_ROOT)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	var stat unix.Stat_t
+	err = unix.Fstatat(int(dir.Fd()), path.Base(name), &stat, unix.AT_SYMLINK_NOFOLLOW)
+	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG && stat.Mtim == stat.Ctim
 }
 
 // errNoRoot is returned by openBelow if it cannot open its first argument, as for a container that has exited.

@@ -1,10 +1,14 @@
 package diskprobe
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func compared(t *testing.T, host, container string) (Backing, Container) {
@@ -89,6 +93,34 @@ func TestDeletedSocketIsNoReplacedDirectory(t *testing.T) {
 			t.Errorf("%s: got %d, want %d", point, got, want)
 		}
 	}
+}
+
+// The file "former" is what a container has mounted as the subPath "state", which the host has replaced since.
+func TestReplacedFileCountsOnceItIsWritten(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	testkit.Must(t, err)
+	former := filepath.Join(dir, "former")
+	testkit.Must(t, os.WriteFile(former, nil, 0o600))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, "state"), nil, 0o600))
+	testkit.Must(t, os.Chtimes(former, time.Time{}, time.Now().Add(-time.Hour)))
+
+	host, err := parseMounts("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n")
+	testkit.Must(t, err)
+	expect := func(root string, want Access) {
+		t.Helper()
+		mounts, err := parseMounts("11 10 8:1 " + dir + root + " " + former + " rw - ext4 /dev/sda1 rw\n")
+		testkit.Must(t, err)
+		if got := host.backingOf(dir).Compare(Container{PID: "self", mounts: mounts}, VolumeMount{Point: former, SubPath: "state"}); got != want {
+			t.Errorf("%s: got %d, want %d", root, got, want)
+		}
+	}
+
+	expect("/state//deleted", UsesSame)
+	expect("/state.old", UsesSame)
+	testkit.Must(t, os.WriteFile(former, []byte("new"), 0o600))
+	expect("/state", UsesSame)
+	expect("/state//deleted", WritesOther)
+	expect("/state.old", WritesOther)
 }
 
 // The container has /srv at /data. Its local directories count as empty, because it has no process.

@@ -80,7 +80,8 @@ func otherDirectory(path, pods string) string {
 		"which backups do not read: %s", path, pods)
 }
 
-const otherDirectoryHint = "stop the application of each pod with holdfast stop APP; if the present directory is missing their latest files, " +
+const otherDirectoryHint = "if a file that a pod mounts with subPath was replaced, first copy that file out of the container, which has the only copy; " +
+	"stop the application of each pod with holdfast stop APP; if the present directory is missing their latest files, " +
 	"copy those from the former directory, which may be on the old disk or below the new one; then run holdfast start APP for each"
 
 // usersOf returns the containers for which the comparison of one of the given mounts has at least the result least.
