@@ -45,6 +45,14 @@ func OfApplication(app control.Application, all []control.Application) Applicati
 		}
 	}
 
+	// A path such as /etc/localtime is in no backup, so it would leave nothing to restore.
+	hasData := slices.ContainsFunc(app.HostVolumes, func(v hostvolume.Volume) bool {
+		return own.Has(v.Path) && (isRequest(v) || pathclass.Of(v.Path).NeedsBackup())
+	})
+	if len(shared) > 0 && !hasData {
+		own.Clear()
+	}
+
 	foreign := sets.New[string]()
 	for _, other := range others {
 		for _, v := range other.HostVolumes {

@@ -238,6 +238,7 @@ func TestOfApplication(t *testing.T) {
 	for name, test := range map[string]struct{ own, other, want string }{
 		"its own":                    {"/a /b=live /c=exclude", "/d /a:ro", "[/a /b] map[] []"},
 		"a download directory":       {"/a /dl", "/dl", "[/a] map[/dl:other] []"},
+		"only a system path is left": {"/etc/localtime /srv/db", "/srv", "[] map[/srv/db:other] []"},
 		"it has asked for that":      {"/dl=live", "/dl", "[/dl] map[] []"},
 		"only the other has asked":   {"/a", "/a=live:ro", "[] map[/a:other] []"},
 		"the other writes above":     {"/media/dl", "/media", "[] map[/media/dl:other] []"},

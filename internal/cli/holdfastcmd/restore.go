@@ -47,6 +47,8 @@ type restoreFlags struct {
 	confirm restore.Confirm
 	// ask is nil if no operator is asked before the restore of a part of an application.
 	ask func(ctx context.Context, question string) error
+	// shared has the directories of the application that the restore leaves to another one.
+	shared []string
 	// wouldErase indicates that a dry run has found an erasure.
 	wouldErase bool
 }
@@ -241,7 +243,8 @@ func (f *restoreFlags) applicationData(cmd *cobra.Command, g *global) (data cove
 	if err != nil {
 		return data, err
 	}
-	for _, dir := range slices.Sorted(maps.Keys(data.Shared)) {
+	f.shared = slices.Sorted(maps.Keys(data.Shared))
+	for _, dir := range f.shared {
 		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%s is left out, because application %s uses it too. To select it, use %s\n",
 			dir, data.Shared[dir], shellword.Line{}.Flag("--claim", dir))
 	}

@@ -69,11 +69,12 @@ func TestResultsOfRestore(t *testing.T) {
 		return archive.Part{Name: name, Time: at.Add(-lead), Volume: claimdata.HostDirectory(name)}
 	}
 	index := archive.Index{Parts: []archive.Part{part("/db", 3*time.Second), part("/films", 70*time.Minute), part("/other", time.Hour)}}
-	f := restoreFlags{repository: repositoryFlags{selectedTime: at}}
+	f := restoreFlags{repository: repositoryFlags{selectedTime: at}, shared: []string{"/downloads"}}
 	want := []string{
 		"Directory /db is restored, as of the backup of 2027-01-05 11:55:08.",
 		"Directory /films is restored, as of 2027-01-05 10:45:08, from the backup of 2027-01-05 11:55:08.",
 		"Not restored: /new, which retains its present data.",
+		"Not restored: /downloads, which retains its present data.",
 	}
 	if diff := cmp.Diff(want, f.claimResults(index, []string{"/db", "/db/inner", "/films", "/new"})); diff != "" {
 		t.Error(diff)

@@ -71,6 +71,9 @@ func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines
 			lines = append(lines, "Not restored: "+claim+", which retains its present data.")
 		}
 	}
+	for _, dir := range f.shared {
+		lines = append(lines, "Not restored: "+dir+", which retains its present data.")
+	}
 	return lines
 }
 
@@ -87,7 +90,7 @@ func isLeftOut(index archive.Index, name string, selected []string) bool {
 // another name, the operator probably expects that too, and is asked whether to go on.
 func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimConfig, index archive.Index, selection archive.Selection) error {
 	leftOut := slices.DeleteFunc(slices.Clone(selection.Only), func(name string) bool { return !isLeftOut(index, name, selection.Only) })
-	if len(leftOut) == 0 {
+	if len(leftOut)+len(f.shared) == 0 {
 		return nil
 	}
 	out := cfg.Progress
@@ -95,9 +98,12 @@ func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimC
 	for _, name := range leftOut {
 		out.Step("  " + whyLeftOut(index, name))
 	}
+	for _, dir := range f.shared {
+		out.Step("  " + dir + " is shared with another application.")
+	}
 
 	former := slices.DeleteFunc(slices.Clone(index.Parts), func(p archive.Part) bool {
-		return p.Application != f.application || slices.Contains(selection.Only, p.Name) || slices.Contains(selection.Except, p.Name)
+		return p.Application != f.application || slices.Contains(selection.Only, p.Name) || slices.Contains(slices.Concat(selection.Except, f.shared), p.Name)
 	})
 	for _, p := range former {
 		out.Step("  The backup has the application's former " + claimdata.Describe(p.Name) + ", which is not restored.")
