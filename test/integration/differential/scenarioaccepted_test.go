@@ -172,6 +172,13 @@ var accepted = []acceptedDifference{
 		implies: `^status\.containerStatuses\[main\]\.lastState\.terminated\.(reason|message)`,
 	},
 	{
+		reason: "the same for a first run, and upstream then reports none",
+		line:   re(`^status\.containerStatuses\[(\w+)\]\.lastState\.terminated\.\w+: .*, upstream <nil>$`), story: re(`step: kill the sandbox`),
+		onlyIf: func(ours facts, container string) bool {
+			return ours["status.containerStatuses["+container+"].restartCount"] == 1.0
+		},
+	},
+	{
 		reason: "upstream forgets the last run of an init container with its sandbox",
 		line:   re(`^status\.initContainerStatuses\[(\w+)\]\.(restartCount|lastState)`), story: re(newSandbox),
 		onlyIf: followsJournal,
@@ -238,6 +245,10 @@ var accepted = []acceptedDifference{
 	{
 		reason: "a pod that a reboot has ended can have the resources from before or after a resize that it never ran with",
 		line:   re(`^status\.(containerStatuses\[main\]\.)?(resources|allocatedResources)\.`), story: re(`(?s): reboot the node\n[^\n]* resize\n.*` + finished),
+	},
+	{
+		reason: "after a reboot, a container can start just before or just after a pending resize, and its variables have the resources of that moment",
+		line:   re(`^inside\[main\]\.env\.R\d: `), story: re(`: reboot the node\n[^\n]* resize(\n|$)`),
 	},
 }
 
