@@ -95,6 +95,8 @@ type Absence struct {
 	ProblemAge time.Duration
 	// OriginalAttached is set if the entry has replaced a volume that is still present elsewhere.
 	OriginalAttached bool
+	// OriginalPath is the other entry that leads to the recorded volume, or to its address, if there is one.
+	OriginalPath string
 	// ReplacementBlank is set once a Verify step has succeeded.
 	ReplacementBlank bool
 }

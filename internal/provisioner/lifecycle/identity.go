@@ -74,8 +74,13 @@ func mismatch(f Facts, recorded diskprobe.Identity) (Step, bool) {
 	found := f.Entry.Identity
 	change := fmt.Sprintf("was %s and is now %s", recorded.Describe(), found.Describe())
 	remedy := "put the volume back; if it is lost, delete the claim and then its PersistentVolume"
-	if stateOf(f.PV) != StateBound {
+	switch {
+	case f.OriginalPath != "":
+		remedy = fmt.Sprintf("put the volume back, which is now at %q", f.OriginalPath)
+	case stateOf(f.PV) != StateBound:
 		remedy = "put the volume back, or delete its PersistentVolume"
+	case f.PV.Annotations[localpv.AnnSkipIdentityCheck] == "true":
+		remedy = "put the volume back; if its pods use a copy on the new disk, move that data to a new claim before you delete this one"
 	}
 	switch match := recorded.Compare(found); {
 	case match == diskprobe.Same:
@@ -84,6 +89,8 @@ func mismatch(f Facts, recorded diskprobe.Identity) (Step, bool) {
 		return rest(StateFailed, ReasonReplaced, "%s; %s", change, remedy), true
 	case localpv.Reclaimable(f.PV):
 		return unidentified(f), true
+	case stateOf(f.PV) == StateBound && f.OriginalPath != "":
+		return rest(StateFailed, ReasonUnidentified, "%s; %s", change, remedy), true
 	case stateOf(f.PV) == StateBound && recorded.MayBe(found):
 		return rest(StateFailed, ReasonUnidentified, "%s, which may be another disk; if it is the claim's disk, annotate the PersistentVolume with %s=true "+
 			"until this warning ends; otherwise %s", change, localpv.AnnSkipIdentityCheck, remedy), true

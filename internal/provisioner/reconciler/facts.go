@@ -151,6 +151,7 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 	f.JustBound = r.justBound(pv)
 	f.PatchDenied = r.patchDenied.Load()
 	f.OriginalAttached = r.originalAttached(scan, f)
+	f.OriginalPath = originalPath(scan, f)
 	r.addUsage(ctx, &f)
 	return f
 }

@@ -52,6 +52,20 @@ func (r *Reconciler) originalAttached(scan *volumecache.Scan, f lifecycle.Facts)
 	return f.Record.Identity.Serial != f.Entry.Identity.Serial && r.cfg.Inventory.Attached(f.Record.Identity)
 }
 
+// originalPath returns [lifecycle.Absence.OriginalPath].
+func originalPath(scan *volumecache.Scan, f lifecycle.Facts) (found string) {
+	if isVolume(&f.Record, &f.Entry) {
+		return ""
+	}
+	for path, e := range scan.Entries {
+		isOriginal := isVolume(&f.Record, &e.Entry) || (e.Err == nil && f.Record.Identity.InPlace(e.Identity))
+		if isOriginal && path != f.Path && path > found {
+			found = path
+		}
+	}
+	return found
+}
+
 // verificationID returns the ID under which the tracker runs the check that the device at path is
 // blank. That device has replaced the PV's volume, and has no record yet.
 func verificationID(path string) string { return "verify " + path }

@@ -2,6 +2,7 @@ package reconciler
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -180,6 +181,12 @@ func TestRawDisksChangePlaces(t *testing.T) {
 			n.wantPodWaits("used")
 			n.wantPodWaits("free")
 			n.settle()
+		}
+		n.awaitState("used", lifecycle.StateFailed, fmt.Sprintf("which is now at %q", n.hostDir+"/free"))
+		for _, s := range n.r.Entries() {
+			if strings.Contains(s.Explain(), localpv.AnnSkipIdentityCheck) {
+				t.Errorf("%s offers the other claim's disk: %s", s.Path, s.Explain())
+			}
 		}
 		n.edit(second, release)
 		n.wantNoWipe()
