@@ -340,12 +340,17 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	return wait
 }
 
-// isGoneFromParent reports whether a path is missing from a directory that exists. A missing parent or a
-// dangling symlink may be a disk that is not mounted.
+// isGoneFromParent reports whether a path, or the target of that symlink, is missing from a directory that exists.
+// A missing parent may be a disk that is not mounted.
 func isGoneFromParent(path string) bool {
-	_, errLink := os.Lstat(path)
-	_, errParent := os.Stat(filepath.Dir(path))
-	return errors.Is(errLink, fs.ErrNotExist) && errParent == nil
+	if target, err := os.Readlink(path); err == nil && filepath.IsAbs(target) {
+		path = target
+	} else if err == nil {
+		path = filepath.Join(filepath.Dir(path), target)
+	}
+	_, errPath := os.Lstat(path)
+	_, errParent := os.Stat(filepath.Dir(filepath.Clean(path)))
+	return errors.Is(errPath, fs.ErrNotExist) && errParent == nil
 }
 
 // report logs new and resolved problems.

@@ -379,9 +379,10 @@ func TestOptionalDirectoryAfterRestart(t *testing.T) {
 		replace func(dir string) error // fills the place of the renamed directory
 		want    string
 	}{
-		"nothing":            {func(string) error { return nil }, ""},
-		"a dangling symlink": {func(dir string) error { return os.Symlink("missing", dir) }, "x=1@a.yaml* !manifests"},
-		"a symlink loop":     {func(dir string) error { return os.Symlink(dir, dir) }, "x=1@a.yaml* !manifests"},
+		"nothing":                          {func(string) error { return nil }, ""},
+		"a symlink to a renamed directory": {func(dir string) error { return os.Symlink("missing", dir) }, ""},
+		"a symlink into a missing parent":  {func(dir string) error { return os.Symlink("missing/manifests", dir) }, "x=1@a.yaml* !manifests"},
+		"a symlink loop":                   {func(dir string) error { return os.Symlink(dir, dir) }, "x=1@a.yaml* !manifests"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "manifests")
