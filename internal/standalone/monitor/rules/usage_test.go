@@ -40,6 +40,10 @@ func TestClaimUsage(t *testing.T) {
 		"above its size": {
 			usage: sizes(293, 0, 100), want: "warning VolumeOverSize: the volume contains 293Mi, more than its size of 100Mi, which nothing enforces",
 		},
+		"just above its size": {
+			usage: "usedBytes: 104861696, availableBytes: 0, capacityBytes: 104857600", unenforced: true,
+			want: "warning VolumeOverSize: the volume contains slightly more than its size of 100Mi, which nothing enforces",
+		},
 		"above its size, for another kubelet": {
 			usage: sizes(293, 4000, 4900) + ", limitedBy: node", want: "warning VolumeOverSize: the volume contains 293Mi, more than its size of 100Mi, which nothing enforces",
 		},

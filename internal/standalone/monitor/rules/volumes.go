@@ -115,9 +115,13 @@ func (e *evaluation) mayOutgrow(claim health.Object, v *v1alpha1.VolumeUsage, si
 }
 
 func overSize(used, size int64) health.Problem {
+	amount := units.Size(used) + ","
+	if units.Size(used) == units.Size(size) {
+		amount = "slightly"
+	}
 	return health.Problem{
 		Code: health.VolumeOverSize, Severity: health.Warning,
-		Message: fmt.Sprintf("the volume contains %s, more than its size of %s, which nothing enforces", units.Size(used), units.Size(size)),
+		Message: fmt.Sprintf("the volume contains %s more than its size of %s, which nothing enforces", amount, units.Size(size)),
 		Hint:    "raise spec.resources.requests.storage, or delete data that you do not need",
 	}
 }
