@@ -21,6 +21,14 @@ type Exit struct {
 	Signal    string `json:"signal,omitempty"`
 	EndedBy   string `json:"endedBy"` // a journal.Ender
 	Count     int    `json:"count"`
+	// Runs are the exits of the series that the journal still has, the oldest first.
+	Runs []Run `json:"runs,omitempty"`
+}
+
+// A Run is one run of a container that has failed.
+type Run struct {
+	Pod   string    `json:"pod"`
+	Ended time.Time `json:"ended"`
 }
 
 // timelineSpan is how far back a timeline shows revisions. Past problems are retained for as long.

@@ -25,9 +25,20 @@ func WithExits(past []control.PastProblem, exits []journal.Exit, now time.Time) 
 			Until: slices.MaxFunc([]time.Time{e.First, e.Ended}, time.Time.Compare), // Replicas are recorded in any order.
 			Exit: &control.Exit{
 				Container: e.Container, Image: e.Image, ImageID: e.ImageID, Code: e.ExitCode, Signal: e.Signal, EndedBy: string(e.EndedBy), Count: e.Count,
+				Runs: runsOf(e, exits),
 			},
 		})
 	}
 	slices.SortStableFunc(past, func(a, b control.PastProblem) int { return b.Until.Compare(a.Until) })
 	return past
+}
+
+// runsOf returns the runs of the series that ends with last.
+func runsOf(last journal.Exit, exits []journal.Exit) (runs []control.Run) {
+	for _, e := range exits {
+		if e.First.Equal(last.First) && e.Container == last.Container && e.Workload() == last.Workload() {
+			runs = append(runs, control.Run{Pod: e.Pod, Ended: e.Ended})
+		}
+	}
+	return runs
 }
