@@ -136,8 +136,8 @@ func (e *environment) rebootProblems() []health.Problem {
 }
 
 // evaluatedReport is like [node.report], but also has the workloads, the Services and the problems that
-// [node.evaluate] finds. It sends requests to the API.
-func (n *node) evaluatedReport(ctx context.Context) control.Report {
+// [node.evaluate] finds, with log lines if its reader may see them. It sends requests to the API.
+func (n *node) evaluatedReport(ctx context.Context, withLogs bool) control.Report {
 	// The phase is read first, because the node may become ready during the evaluation.
 	phase := n.monitor.Phase()
 	n.awaitApplications(ctx)
@@ -165,14 +165,6 @@ func (n *node) evaluatedReport(ctx context.Context) control.Report {
 	}
 	objects.SetWorkloads(r.Pods)
 	r.Services = objects.SummarizeServices(hostIP.String())
-	return r
-}
-
-// fullReport is like [node.evaluatedReport], but also has log lines if its reader may see them.
-func (n *node) fullReport(ctx context.Context, withLogs bool) control.Report {
-	// Cached results of admission are discarded, because the operator may have just changed a policy.
-	n.replacements.Expire()
-	r := n.evaluatedReport(ctx)
 	if r.Ready && withLogs {
 		n.addLogs(ctx, r.Problems)
 		n.addLogs(ctx, r.Warnings)
@@ -180,9 +172,16 @@ func (n *node) fullReport(ctx context.Context, withLogs bool) control.Report {
 	return r
 }
 
-// apiStatus returns the part of the node's status that no API object has.
+// fullReport is like [node.evaluatedReport], but repeats the checks of admission, because the operator may have just
+// changed a policy.
+func (n *node) fullReport(ctx context.Context, withLogs bool) control.Report {
+	n.replacements.Expire()
+	return n.evaluatedReport(ctx, withLogs)
+}
+
+// apiStatus returns the report for the dashboard. The dashboard polls, so the cached results of admission are kept.
 func (n *node) apiStatus(ctx context.Context) statusapi.Status {
-	r := n.evaluatedReport(ctx)
+	r := n.evaluatedReport(ctx, n.api.MayReadLogs(ctx))
 	var disks []lifecycle.Status
 	if r.Ready {
 		disks = n.storage.provisioner.Entries()

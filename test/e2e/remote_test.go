@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/test/harness/gitserver"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -183,6 +184,7 @@ func TestRemoteCommands(t *testing.T) {
 	const logLine = "/absent: no such file"
 	crash := s.Commit("crash", commitFiles{"web.yaml": demoWorkload("Deployment", "web", recreate, demoImage, "cat, /absent", readiness, "")})
 	shown := laptop.wantResult("wait --commit "+crash+ci, 4, "RolledBack") + laptop.wantResult("status -o json"+ci, 4, "RolledBack")
+	shown += n.kubectl("get", "--raw", "/holdfast/status", "--as=system:serviceaccount:"+wellknown.AccountsNamespace+":ci")
 	if strings.Contains(shown, logLine) {
 		t.Errorf("a user without access to logs got a line:\n%s", shown)
 	}

@@ -299,7 +299,7 @@ func TestRollback(t *testing.T) {
 		n.report() // evaluates the problems
 		return containsAll(received(), "RolledBack", "crash.yaml")
 	})
-	if public := received() + n.kubectl("get", "--raw", "/holdfast/status"); strings.Contains(public, "top-secret: no such file") {
+	if public := received(); strings.Contains(public, "top-secret: no such file") {
 		t.Errorf("a container's log has left the host: %s", public)
 	}
 

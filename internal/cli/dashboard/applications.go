@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"context"
 	"net"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -23,12 +23,7 @@ type applicationRow struct {
 }
 
 // applicationRows returns the applications of a standalone node, those with a failure first.
-func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloads.Objects) []applicationRow {
-	status := c.standaloneStatus(ctx, p)
-	if status == nil {
-		return nil
-	}
-
+func applicationRows(status *statusapi.Status, objects *workloads.Objects) []applicationRow {
 	urls := applicationURLs(objects)
 	stopped := sets.New[health.Object]()
 	for _, app := range status.Applications {
@@ -36,9 +31,6 @@ func (c *cluster) applicationRows(ctx context.Context, p *page, objects *workloa
 	}
 	var rows []applicationRow
 	for _, app := range status.Summaries {
-		if c.namespace != "" && !slices.ContainsFunc(app.Workloads, func(o health.Object) bool { return o.Namespace == c.namespace }) {
-			continue
-		}
 		row := applicationRow{Summary: app, Status: state{applicationLevel(app.RowState()), app.RowState()}}
 		row.IsInternal = len(app.Addresses) > 0 && isInternal(app.Addresses[0], objects.Services) // A summary never mixes both kinds.
 		row.Workloads = slices.DeleteFunc(slices.Clone(app.Workloads), stopped.Has)               // A stopped workload has no page to link to.
@@ -107,13 +99,4 @@ func applicationLevel(state string) level {
 	default:
 		return neutral
 	}
-}
-
-// coversAll reports whether there are applications, and every workload belongs to one.
-func coversAll(apps []applicationRow, all []workloads.Workload) bool {
-	owned := sets.New[health.Object]()
-	for _, app := range apps {
-		owned.Insert(app.Workloads...)
-	}
-	return len(apps) > 0 && !slices.ContainsFunc(all, func(w workloads.Workload) bool { return !owned.Has(w.Object) })
 }

@@ -18,7 +18,7 @@ import (
 func TestOverviewBeginsWithApplications(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Summaries: []appstatus.Summary{
+	setStatus(api, statusapi.Status{Summaries: []appstatus.Summary{
 		{Name: "shop", State: "Good", Revision: 7, Ready: 2, Desired: 2, Addresses: []string{"shop.example"}, Backup: appstatus.Backup{Oldest: time.Now().Add(-9 * time.Hour)}},
 		{Name: "<wiki>", State: "Held", Revision: 1, Desired: 1, Addresses: []string{"*.example"}, Backup: appstatus.Backup{Incomplete: true}},
 	}})
@@ -32,7 +32,7 @@ func TestOverviewBeginsWithApplications(t *testing.T) {
 func TestOverviewSaysWhatIsNotReadyOrUnknown(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Summaries: []appstatus.Summary{
+	setStatus(api, statusapi.Status{Summaries: []appstatus.Summary{
 		{Name: "blog", State: "Good", Revision: 1, Ready: 1, Desired: 1, Backup: appstatus.Backup{Incomplete: true, Unknown: true}},
 		{Name: "shop", State: "Good", Revision: 1, Desired: 1},
 	}})
@@ -43,9 +43,9 @@ func TestErrorsPrecedeApplications(t *testing.T) {
 	t.Parallel()
 	rows := []appstatus.Summary{{Name: "shop", State: "Good"}}
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Summaries: rows, Problems: []health.Problem{
+	setStatus(api, statusapi.Status{Summaries: rows, Report: control.Report{Problems: []health.Problem{
 		{Message: "the edit is held", Hint: `run "holdfast stop db", "cp -a /a/. /b"`},
-	}})
+	}}})
 	s := start(t, api)
 	s.shows(t, "", "the edit is held", "shop Good")
 	const steps = `<p class="remedy steps">run<code class="command">holdfast stop db</code><code class="command">cp -a /a/. /b</code></p>`
@@ -54,7 +54,7 @@ func TestErrorsPrecedeApplications(t *testing.T) {
 	}
 
 	api = clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Summaries: rows, Warnings: []health.Problem{{Severity: health.Warning, Message: "the disk fills"}}})
+	setStatus(api, statusapi.Status{Summaries: rows, Report: control.Report{Warnings: []health.Problem{{Severity: health.Warning, Message: "the disk fills"}}}})
 	start(t, api).shows(t, "", "shop Good", "the disk fills")
 }
 
@@ -67,7 +67,7 @@ func TestApplicationFilter(t *testing.T) {
 	rows[150].Addresses = []string{"shop.example"}
 	rows[160].Workloads = []health.Object{health.ParseObject("Deployment default/redis")}
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Summaries: rows})
+	setStatus(api, statusapi.Status{Summaries: rows})
 	s := start(t, api)
 
 	for query, want := range map[string]string{
@@ -97,7 +97,7 @@ func TestIsInternal(t *testing.T) {
 func TestOverviewShowsDownloads(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{Downloads: control.Downloads{
+	setReport(api, control.Report{Downloads: control.Downloads{
 		{Image: "photos:1", Applications: []string{"<photos>"}, Bytes: 300 << 20, TotalBytes: 2 << 30, BytesPerSecond: 900 << 10},
 		{Image: "tool:1"},
 	}})

@@ -5,14 +5,13 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 
 func TestBackups(t *testing.T) {
 	api := clustersim.Generate(1, 1)
 	hoursAgo := time.Now().Add(-9 * time.Hour)
-	api.Set("status", statusapi.Status{Backups: &control.Backups{
+	setReport(api, control.Report{Backups: &control.Backups{
 		Repository: "s3:https://far/<edge>",
 		Last:       hoursAgo,
 		Volumes:    []control.VolumeBackup{{Name: "shop/db", Mode: "consistent", Last: hoursAgo}, {Name: "shop/new", Mode: "live"}},

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -50,7 +51,7 @@ type graph struct {
 	Top               string
 	Line, Area, Peaks string // SVG paths
 	Rules             []rule
-	// Buckets are the columns whose tooltips show the values. Marks are the times of shortages.
+	// Buckets are the columns whose tooltips show the values. Marks are the shortages, newest first.
 	Buckets, Marks []marker
 	Window         window
 	// Absent explains why there is no history to draw.
@@ -119,6 +120,16 @@ func (p plot) chart(w window, marks []moment) graph {
 	if p.current != nil && p.capacity > 0 {
 		g.Of = fmt.Sprintf("%d%% of %s", newBar(*p.current, p.capacity).Percent, p.unit.format(p.capacity))
 	}
+	// A container that is killed at its start has no history, but its marks are drawn.
+	start, span := time.Now().Add(-w.length), w.length
+	if g.Absent == "" {
+		start, span = p.start, time.Duration(scale.Buckets)*p.step
+	}
+	for _, m := range marks {
+		if share := float64(m.Time.Sub(start)) / float64(span); share >= 0 {
+			g.Marks = append(g.Marks, marker{X: math.Round(min(share, 1) * chart.Width), Label: formatClock(m.Time) + ": " + m.State.Text})
+		}
+	}
 	if g.Absent != "" {
 		return g
 	}
@@ -130,12 +141,6 @@ func (p plot) chart(w window, marks []moment) graph {
 			when := p.start.Add(time.Duration(i) * p.step)
 			label := fmt.Sprintf("%s: mean %s, peak %s", formatClock(when), p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
 			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})
-		}
-	}
-
-	for _, m := range marks {
-		if bucket := float64(m.Time.Sub(p.start)) / float64(p.step); bucket >= 0 {
-			g.Marks = append(g.Marks, marker{X: scale.X(min(bucket, float64(scale.Buckets))), Label: m.State.Text})
 		}
 	}
 	return g

@@ -40,16 +40,15 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 
 	objects := c.workloadObjects(p)
 	object := workloads.Claim(namespace, name)
-	problems, past := c.problems(ctx, p, objects)
-	past = pastProblemsAbout(past, object)
+	r := c.report(ctx, p, objects)
 	d := claimDetail{
 		PersistentVolumeClaim: claim,
 		State:                 phaseState(string(claim.Status.Phase)),
 		Pods:                  podsByClaim(objects.Pods)[cache.MetaObjectToName(claim)],
-		Problems:              problemsAbout(problems, object),
-		Past:                  paginate(p, "past", past, shortPage/2),
+		Problems:              problemsAbout(r, object),
+		Past:                  paginate(p, "past", pastProblemsAbout(r, object), shortPage/2),
 	}
-	if backups := c.backups(ctx, p); backups != nil {
+	if backups := r.Backups; backups != nil {
 		if i := slices.IndexFunc(backups.Volumes, func(v control.VolumeBackup) bool { return v.Name == namespace+"/"+name }); i >= 0 {
 			d.Backup = &backups.Volumes[i]
 		}
@@ -67,6 +66,6 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 		used.rules = []rule{{Class: "limit", Label: "size", value: ptr.Deref(v.CapacityBytes, 0)}}
 		used.setHistory(v.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	}
-	d.Chart = used.chart(p.Window(), shortageMarks(d.Problems, past))
+	d.Chart = used.chart(p.Window(), shortageMarks(r, func(q health.Problem) bool { return q.Object == object }))
 	return d
 }

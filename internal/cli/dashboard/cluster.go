@@ -27,7 +27,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -46,11 +45,10 @@ const (
 
 // A cluster is the cached state of the API. Secrets and ConfigMaps are never read.
 type cluster struct {
-	client     kubernetes.Interface
-	host       string
-	namespace  string // "" for all
-	journalDir string
-	poller     apicache.Poller
+	client    kubernetes.Interface
+	host      string
+	namespace string // "" for all
+	poller    apicache.Poller
 	// watches lists all the Watch fields below, so that the Server can run them.
 	watches []runner
 
@@ -88,7 +86,7 @@ func newCluster(cfg Config) (*cluster, error) {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 
-	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace, journalDir: cfg.JournalDir}
+	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace}
 	core := client.CoreV1().RESTClient()
 	apps := client.AppsV1().RESTClient()
 	all := func(group rest.Interface, resource string) *cache.ListWatch {
@@ -244,18 +242,6 @@ func (c *cluster) lastContact(ctx context.Context) (time.Time, error) {
 			return time.Now(), err
 		},
 	})
-}
-
-// standaloneStatus returns the status of a standalone node, or nil for a cluster or after an error.
-func (c *cluster) standaloneStatus(ctx context.Context, p *page) *statusapi.Status {
-	if c.nodes.Len() > 1 {
-		return nil
-	}
-	status, err := get[*statusapi.Status](ctx, c, liveMaxAge, nil, statusapi.Path)
-	if !apierrors.IsNotFound(err) {
-		p.note("a standalone node's problems, sources and disks ("+statusapi.Path+")", err)
-	}
-	return status
 }
 
 // events returns the events of one kind of object, and of one object if name is set.

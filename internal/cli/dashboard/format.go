@@ -69,6 +69,7 @@ func templateFuncs() template.FuncMap {
 		"age":         func(t time.Time) string { return cli.Age(t, time.Now()) },
 		"bytes":       formatBytes,
 		"clock":       formatClock,
+		"logText":     logText,
 		"claimURL":    claimURL,
 		"podURL":      podURL,
 		"workloadURL": workloadURL,
@@ -81,6 +82,15 @@ func templateFuncs() template.FuncMap {
 		"plural":      plural,
 		"visible":     cli.Visible,
 	}
+}
+
+// logText makes the output of a container safe to show.
+func logText(text string) string {
+	lines := strings.Split(text, "\n")
+	for i := range lines {
+		lines[i] = cli.LogText(lines[i], "\t")
+	}
+	return strings.Join(lines, "\n")
 }
 
 func formatBytes(n int64) string {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
@@ -98,7 +99,11 @@ func nodeState(node *v1.Node) state {
 
 // nodeCharts returns a node's CPU, memory and disk, with its eviction thresholds. The disk's caption
 // forecasts the time until eviction, unless one of the problems already reports that time.
-func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks []moment, problems []health.Problem) []graph {
+func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, r *control.Report) []graph {
+	// A container that reaches its own limit is no shortage of the node.
+	marks := shortageMarks(r, func(q health.Problem) bool {
+		return q.Object.Namespace == "" && (q.Object.Kind != "Node" || q.Object.Name == node.Name)
+	})
 	s := c.nodeUsage(ctx, p, node.Name)
 	usage := c.kubeletUsage(ctx, p, node.Name, s.Filesystem)
 	cpu, memory := usagePlots(s.Usage, s.History, s.Absent)
@@ -116,7 +121,7 @@ func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, marks 
 
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	diskChart := disk.chart(p.Window(), marks)
-	isReported := health.Has(problemsAbout(problems, health.Node(node.Name)), health.NodeDiskFilling)
+	isReported := health.Has(problemsAbout(r, health.Node(node.Name)), health.NodeDiskFilling)
 	if left, ok := usage.UntilEviction(); ok && !isReported {
 		diskChart.Of += ", eviction in " + formatSpan(left)
 	}

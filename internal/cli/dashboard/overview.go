@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -51,26 +52,23 @@ type workloadRow struct {
 }
 
 func (c *cluster) overview(ctx context.Context, p *page) any {
-	var o overview
 	objects := c.workloadObjects(p)
-	if status := c.standaloneStatus(ctx, p); status != nil {
-		objects.Downloads = status.Downloads
-		o.Downloads = status.Downloads
+	r := c.report(ctx, p, objects)
+	o := overview{
+		Downloads:  r.Downloads,
+		Problems:   paginate(p, "problems", health.Collapse(problemsOf(r)), shortPage),
+		Errors:     len(r.Problems),
+		Warnings:   len(r.Warnings),
+		Incomplete: !r.Ready || r.Incomplete() != nil,
+		Past:       paginate(p, "past", control.CollapsePast(control.Timeline(r.Past, nil, p.now)), shortPage),
 	}
-	withSilenced, past := c.allProblems(ctx, p, objects)
-	problems, _ := health.SplitSilenced(withSilenced)
-	errors, warnings := health.Split(problems)
-	o.Incomplete = health.Has(withSilenced, health.StatusIncomplete)
-	o.Errors = len(errors)
-	o.Warnings = len(warnings)
-	o.Problems = paginate(p, "problems", health.Collapse(problems), shortPage)
-	o.Past = paginate(p, "past", control.CollapsePast(control.Timeline(past, nil, p.now)), shortPage)
 	o.Problems.Rows = c.withLogs(ctx, o.Problems.Rows)
 
-	apps := c.applicationRows(ctx, p, objects)
+	apps := applicationRows(&p.status, objects)
 	o.HasFilter = len(apps) > shortPage || p.Param("q") != ""
 	o.Applications = paginate(p, "applications", filterApplications(apps, p.Param("q")), 3*shortPage)
-	o.Folded = coversAll(apps, objects.Workloads()) && p.Param("workloads") == "" && p.Param("services") == ""
+	unowned, _, _ := appstatus.Unowned(r)
+	o.Folded = len(apps) > 0 && len(unowned) == 0 && p.Param("workloads") == "" && p.Param("services") == ""
 
 	nodes := list(p, "nodes", c.nodes)
 	volumes := c.volumeRows(ctx, p, nodes, "")
@@ -89,12 +87,8 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		if i := slices.IndexFunc(rows, func(r nodeRow) bool { return r.Name == p.Param("node") }); i >= 0 {
 			shown = rows[i]
 		}
-		marks := shortageMarks(problems, past)
-		if len(nodes) > 1 {
-			marks = shortageMarks(problemsAbout(problems, health.Node(shown.Name)), nil)
-		}
 		o.Node = shown.Name
-		o.Charts = c.nodeCharts(ctx, p, shown.Node, marks, problems)
+		o.Charts = c.nodeCharts(ctx, p, shown.Node, r)
 	}
 
 	for _, row := range rows {
@@ -112,8 +106,9 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 		}
 	}
 
-	all := workloadRows(objects.Workloads(), withSilenced)
-	for _, w := range all {
+	var all []workloadRow
+	for _, w := range r.Workloads {
+		all = append(all, newWorkloadRow(w))
 		if w.State == control.WorkloadReady || w.State == control.WorkloadComplete {
 			o.ReadyWorkloads++
 		}
@@ -125,7 +120,7 @@ func (c *cluster) overview(ctx context.Context, p *page) any {
 	sortDescending(all, func(w workloadRow) int { return w.Status.Level.severity() })
 	o.Workloads = paginate(p, "workloads", all, 3*shortPage)
 	c.addUsage(ctx, p, o.Workloads.Rows)
-	o.Services = paginate(p, "services", serviceRows(objects, nodeAddress(nodes)), 2*shortPage)
+	o.Services = paginate(p, "services", serviceRows(r.Services, objects), 2*shortPage)
 	return o
 }
 
@@ -139,19 +134,15 @@ func (c *cluster) addUsage(ctx context.Context, p *page, rows []workloadRow) {
 		usage[health.Object{Kind: u.Workload.Kind, Namespace: u.Namespace, Name: u.Workload.Name}] = u.Usage
 	}
 	for i, row := range rows {
-		if u := usage[health.Object{Kind: row.Kind, Namespace: row.Namespace, Name: row.Name}]; u != nil {
+		if u := usage[row.Object()]; u != nil {
 			rows[i].CPU = formatCPU(u.CPU)
 			rows[i].Memory = formatBytes(u.Memory)
 		}
 	}
 }
 
-func workloadRows(all []workloads.Workload, problems []health.Problem) []workloadRow {
-	rows := make([]workloadRow, len(all))
-	for i, w := range workloads.Summarize(all, problems) {
-		rows[i] = workloadRow{Workload: w, Status: state{workloadLevel(w.State), string(w.State)}}
-	}
-	return rows
+func newWorkloadRow(w control.Workload) workloadRow {
+	return workloadRow{Workload: w, Status: state{workloadLevel(w.State), string(w.State)}}
 }
 
 // severity returns a sort key: 1 for bad, 0 for warning, and -1 for the other levels.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 )
 
 // A view is one kind of page.
@@ -43,6 +45,8 @@ type page struct {
 	request *http.Request
 	query   url.Values
 	now     time.Time
+	// status shares its slices with the cache, so they must not be modified.
+	status statusapi.Status
 
 	// metricsTimedOut is set once a request to the metrics server has timed out during this rendering.
 	metricsTimedOut bool
@@ -98,6 +102,7 @@ func (s *Server) render(r *http.Request, v view, template string) ([]byte, error
 		cancel() // use cached responses, rather than wait for each request to fail
 	}
 	p.Cluster = s.cluster.name()
+	p.status = s.cluster.nodeStatus(ctx, p)
 	p.Data = v.build(ctx, p)
 	var out bytes.Buffer
 	if err := s.templates.ExecuteTemplate(&out, template, p); err != nil {

@@ -53,12 +53,11 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 
 	objects := c.workloadObjects(p)
 	owner := objects.Owners().OfPod(pod)
-	problems, past := c.problems(ctx, p, objects)
-	places := manifestPlaces(c.standaloneStatus(ctx, p))
-	related := problemsAbout(problems, owner, health.Pod(pod.Namespace, pod.Name))
+	r := c.report(ctx, p, objects)
+	self := health.Pod(pod.Namespace, pod.Name)
 	d := podDetail{
-		podRow:   newPodRow(pod, places[owner]),
-		Problems: c.withLogs(ctx, problemsOfPod(related, pod)),
+		podRow:   newPodRow(pod, manifestPlaces(r.Sources)[owner]),
+		Problems: c.withLogs(ctx, problemsOfPod(problemsAbout(r, owner, self), pod)),
 		// History beyond an hour is stored by workload. Only a pod that belongs to no workload gets a
 		// longer window, below.
 		Window: hourWindow(),
@@ -66,7 +65,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	switch {
 	case owner.Kind == "Pod":
 		d.Window = p.Window()
-		d.Past = paginate(p, "past", pastProblemsAbout(past, owner), shortPage/2)
+		d.Past = paginate(p, "past", pastProblemsAbout(r, owner), shortPage/2)
 	case isWorkload(owner.Kind):
 		d.Workload = &link{owner.Kind + " " + owner.Name, workloadURL(owner.Kind, owner.Namespace, owner.Name)}
 	default:
@@ -84,11 +83,14 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 
 	usage := c.podUsage(ctx, p, []cache.ObjectName{name}, d.Window, true)[name]
 	cpu, memory := podPlots(usage)
-	failures := slices.DeleteFunc(slices.Clone(d.Timeline), func(m moment) bool { return m.State.Level != bad })
-	d.Charts = []graph{cpu.chart(d.Window, failures), memory.chart(d.Window, failures)}
+	marks := shortageMarks(r, func(q health.Problem) bool { return q.Object == self || q.Object == owner && q.Pod == pod.Name })
+	if !p.hasNodeReport() { // Without a journal, only the pod's status has earlier kills.
+		marks = filter(d.Timeline, func(m moment) bool { return m.State.Text == outOfMemory })
+	}
+	d.Charts = []graph{cpu.chart(d.Window, marks), memory.chart(d.Window, marks)}
 	if usage != nil {
 		d.Network = usage.Network
-		d.Activity = activityCharts(usage.Activity, usage.History, d.Window, failures)
+		d.Activity = activityCharts(usage.Activity, usage.History, d.Window, marks)
 	}
 	d.Containers = containerRows(pod, usage)
 	d.Log = podLog(p, pod, d.Containers)

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -51,8 +51,7 @@ func (c *cluster) podList(ctx context.Context, p *page) any {
 	}
 	pods = filterPods(p, pods)
 	if p.Param("show") == "problems" {
-		problems, _ := c.problems(ctx, p, objects)
-		pods = withProblems(pods, owners, problems)
+		pods = withProblems(pods, owners, problemsOf(c.report(ctx, p, objects)))
 	}
 	c.sortPods(ctx, p, pods, len(pods) == l.Unfiltered)
 	l.podTable = c.podTable(ctx, p, paginate(p, "page", pods, pageSize), owners)
@@ -66,7 +65,7 @@ func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], o
 		names[i] = cache.MetaObjectToName(pod)
 	}
 	usage := c.podUsage(ctx, p, names, hourWindow(), false)
-	places := manifestPlaces(c.standaloneStatus(ctx, p))
+	places := manifestPlaces(p.status.Sources)
 	t := podTable{table: table[podRow]{pager: shown.pager}, ShowNodes: c.nodes.Len() != 1}
 	for i, pod := range shown.Rows {
 		row := newPodRow(pod, places[owners.OfPod(pod)])
@@ -147,12 +146,9 @@ func newPodRow(pod *v1.Pod, place string) podRow {
 }
 
 // manifestPlaces returns the file and line of each object that a manifest defines.
-func manifestPlaces(status *statusapi.Status) map[health.Object]string {
-	if status == nil {
-		return nil
-	}
+func manifestPlaces(sources []control.Source) map[health.Object]string {
 	places := map[health.Object]string{}
-	for _, source := range status.Sources {
+	for _, source := range sources {
 		for _, o := range source.Objects {
 			if o.Place != "" && !o.LeftOut {
 				places[health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: cmp.Or(o.Pod, o.Name)}] = o.Place

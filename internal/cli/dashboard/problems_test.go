@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
@@ -28,7 +27,7 @@ func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 - {metadata: {namespace: a, name: web}, spec: {containers: [{name: main}]}, status: {containerStatuses: [{name: main, state: {terminated: {exitCode: 2}}}]}}`))
 	api.Set("log", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "\x1b[31mpanic:\x1b[0m <b>boom</b>") }))
 	lastNight := health.Problem{Severity: health.Error, Object: health.Pod("a", "web"), Message: "ran out of memory", Since: time.Now().Add(-9 * time.Hour)}
-	api.Set("status", statusapi.Status{
+	setReport(api, control.Report{
 		Problems: []health.Problem{
 			{Object: health.Pod("a", "other"), Message: "unrelated"},
 			{Code: health.CrashLoop, Object: health.Pod("a", "web"), Message: "exits", Pod: "web", Log: health.Log{Container: "main"}, Hint: "fix it"},
@@ -42,21 +41,48 @@ func TestStandaloneProblemsAreTheNodes(t *testing.T) {
 	s.shows(t, "pods?show=problems", "Pods 1", "web")
 }
 
-func TestSilencedProblemStillDecidesTheState(t *testing.T) {
+// The API's objects look healthy here, so only the node's report has these states.
+func TestWorkloadsAndServicesAreTheNodes(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
-	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {replicas: 1, selector: {}}}]"))
-	web := health.Object{Kind: "Deployment", Namespace: "a", Name: "web"}
-	api.Set("status", statusapi.Status{
-		Silenced: []health.Problem{{Code: health.CrashLoop, Object: web, Message: "exits", Hint: "fix the crash", Silenced: true}},
+	app := health.ParseObject("StatefulSet team-000/app-00000")
+	setReport(api, control.Report{
+		Workloads: []control.Workload{{Kind: app.Kind, Namespace: app.Namespace, Name: app.Name, Ready: 3, Desired: 10, State: control.WorkloadFailing}},
+		Services:  []control.Service{{Namespace: app.Namespace, Name: app.Name, Addresses: []string{"192.0.2.7:30080"}}},
+		Problems:  []health.Problem{{Code: health.RolledBack, Object: app, Log: health.Log{Container: "main", Tail: "from a removed pod"}}},
+		Silenced:  []health.Problem{{Code: health.CrashLoop, Object: app, Message: "exits", Hint: "fix the crash", Silenced: true}},
 	})
 	s := start(t, api)
-	for _, path := range []string{"", workloadURL(web.Kind, web.Namespace, web.Name)} {
-		s.shows(t, path, string(control.WorkloadFailing))
-		if strings.Contains(s.markup(t, path), "fix the crash") {
-			t.Errorf("page %q lists the silenced problem", path)
-		}
-	}
+	page := workloadURL(app.Kind, app.Namespace, app.Name)
+	s.shows(t, "", "from a removed pod", "3/10", "Failing", "192.0.2.7:30080")
+	s.shows(t, page, "Failing", "3/10", "from a removed pod")
+	s.hides(t, "", "fix the crash")
+	s.hides(t, page, "fix the crash")
+}
+
+func TestOlderNodeIsNoAllClear(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	api.Set("status", map[string]any{"node": "node-0000", "ready": true, "problems": []health.Problem{{Message: "broken"}}})
+	start(t, api).shows(t, "", "the node is older than", "No problem in what could be read", "app-00000")
+}
+
+func TestSourcesFlagRolledBackFiles(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	setReport(api, control.Report{
+		Sources: []control.Source{{Name: "file", State: control.SourceOK, Objects: []control.SourceObject{
+			{Place: "blog.yaml:1"}, {Place: "shop/config.yaml:1"}, {Place: "shop/web.yaml:1"}, {Place: "wiki.yaml:1"},
+		}}},
+		Applications: []control.Application{
+			{Name: "blog", State: "Good", Files: []string{"blog.yaml"}},
+			{Name: "shop", State: "RolledBack", Files: []string{"shop/config.yaml", "shop/web.yaml"}},
+		},
+		Problems: []health.Problem{{Code: health.RolledBack, File: "shop/web.yaml", Message: "the edit has failed"}},
+		Warnings: []health.Problem{{Code: health.IneffectiveField, Severity: health.Warning, File: "wiki.yaml"}},
+	})
+	start(t, api).shows(t, "sources", "Manifest directory 1 error",
+		"shop/config.yaml RolledBack", "shop/web.yaml 1 error", "the edit has failed", "wiki.yaml 1 warning", "blog.yaml Applied")
 }
 
 func TestEvictionLineIsTheFirstThreshold(t *testing.T) {
@@ -131,7 +157,7 @@ func TestWorkloadHistory(t *testing.T) {
 	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {selector: {}}}]"))
 	web := health.Object{Kind: "Deployment", Namespace: "a", Name: "web"}
 	revisions := []control.Revision{{Number: 7, Outcome: "Good", Time: time.Now().Add(-time.Hour)}}
-	api.Set("status", statusapi.Status{
+	setReport(api, control.Report{
 		Warnings: []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning}},
 		Past: []control.PastProblem{
 			{Problem: health.Problem{Code: health.ContainerCrashed, Object: web}, Exit: &control.Exit{Code: 139, Image: "web:7"}},
@@ -153,8 +179,7 @@ func TestWorkloadHistory(t *testing.T) {
 func TestStartingWorkloadIsNoAllClear(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
-	api.Set("deployments", decode[appsv1.DeploymentList](t, "items: [{metadata: {namespace: a, name: web, uid: d}, spec: {selector: {}}}]"))
-	api.Set("status", statusapi.Status{})
+	setReport(api, control.Report{Workloads: []control.Workload{{Kind: "Deployment", Name: "web", Desired: 1, State: control.WorkloadProgressing}}})
 	api.Set(v1alpha1.WorkloadUsages, v1alpha1.List[v1alpha1.WorkloadUsage]{})
 	start(t, api).shows(t, "", "No problem so far, 1 workload not ready yet")
 }
@@ -163,16 +188,5 @@ func TestOutgrownVolumeHasNoForecast(t *testing.T) {
 	volume := decode[v1alpha1.VolumeMetrics](t, "{usedBytes: 30, availableBytes: 0, capacityBytes: 10, growth: {timeUntilFull: 0s}}")
 	if got := claimRows([]v1alpha1.VolumeMetrics{*volume})[0].FullIn; got != "" {
 		t.Errorf("full in %q", got)
-	}
-}
-
-func TestChartsMarkOnlyShortages(t *testing.T) {
-	problem := func(code health.Code) health.Problem {
-		return health.Problem{Code: code, Severity: health.Error, Message: string(code)}
-	}
-	current := []health.Problem{problem(health.RolledBack), problem(health.ManifestInvalid), problem(health.CrashLoop)}
-	past := []control.PastProblem{{Problem: problem(health.ManifestNotApplied)}, {Problem: problem(health.OutOfMemory)}}
-	if marks := shortageMarks(current, past); len(marks) != 1 || marks[0].State.Text != "OutOfMemory" {
-		t.Errorf("got %v, want only the mark of OutOfMemory", marks)
 	}
 }

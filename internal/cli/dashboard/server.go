@@ -1,8 +1,8 @@
 // Package dashboard serves a read-only web view of a node or cluster, as one user of its API.
 //
-// Each view is a function from the cached state of the cluster (cluster.go, metrics.go) to the data
-// of a template. A browser that asks for a view's URL as an event stream gets the same markup again
-// whenever it changes, so there is one renderer and the script only patches the document.
+// Each view is a function from the cached state of the cluster (cluster.go, metrics.go) and the node's report
+// (report.go) to the data of a template. A browser that asks for a view's URL as an event stream gets the
+// same markup again whenever it changes, so there is one renderer and the script only patches the document.
 //
 // Run owns one goroutine per watched resource, and the HTTP server.
 package dashboard
@@ -39,8 +39,6 @@ type Config struct {
 	API *rest.Config
 	// Namespace, if set, is the only namespace that is read.
 	Namespace string
-	// JournalDir, if set, is the node's journal of exits, from which the logs of removed pods are quoted.
-	JournalDir string
 }
 
 // A Server is one dashboard.

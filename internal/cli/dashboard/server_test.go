@@ -21,6 +21,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
 )
 
@@ -97,6 +99,17 @@ func (s site) shows(t *testing.T, path string, texts ...string) {
 	}
 }
 
+// hides checks that a page has none of the texts, not even in its markup.
+func (s site) hides(t *testing.T, path string, texts ...string) {
+	t.Helper()
+	markup := s.markup(t, path)
+	for _, text := range texts {
+		if strings.Contains(markup, text) {
+			t.Errorf("/%s has %q:\n%s", path, text, textOf(markup))
+		}
+	}
+}
+
 // nextEvent decodes the data of a stream's next event, and reports whether there was one.
 func nextEvent(t *testing.T, stream *bufio.Reader, into any) bool {
 	t.Helper()
@@ -112,6 +125,15 @@ func nextEvent(t *testing.T, stream *bufio.Reader, into any) bool {
 			return true
 		}
 	}
+}
+
+// setReport makes api that of a standalone node with a report.
+func setReport(api *clustersim.API, r control.Report) { setStatus(api, statusapi.Status{Report: r}) }
+
+func setStatus(api *clustersim.API, status statusapi.Status) {
+	status.Version = "test"
+	status.Ready = true
+	api.Set("status", status)
 }
 
 func forbidden() error {

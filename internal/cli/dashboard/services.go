@@ -31,11 +31,11 @@ type serviceRow struct {
 	Links []link
 }
 
-// serviceRows returns the Services with their addresses. hostIP is the address of node ports.
-func serviceRows(objects *workloads.Objects, hostIP string) []serviceRow {
+// serviceRows returns the Services with links to their addresses.
+func serviceRows(services []control.Service, objects *workloads.Objects) []serviceRow {
 	unreachable := unreachableParts(objects)
 	var rows []serviceRow
-	for _, s := range objects.SummarizeServices(hostIP) {
+	for _, s := range services {
 		row := serviceRow{Service: s}
 		for _, address := range s.Addresses {
 			row.Links = append(row.Links, link{Text: address, URL: browserURL(address, unreachable)})

@@ -7,11 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
 
 // A sourceView shows one source of objects, such as the manifest directory.
@@ -23,9 +22,10 @@ type sourceView struct {
 	Files []*manifestFile
 }
 
-// A manifestFile is a file, what is applied from it, and its errors.
+// A manifestFile is a file, what is applied from it, and its problems.
 type manifestFile struct {
 	Name     string
+	Status   state
 	Objects  []manifestObject
 	Problems []health.Problem
 }
@@ -35,81 +35,84 @@ type manifestObject struct {
 	Line string
 }
 
-// sources returns nil unless the API is a standalone node's.
-func (c *cluster) sources(ctx context.Context, p *page) any {
-	status := c.standaloneStatus(ctx, p)
-	if status == nil {
-		return nil
-	}
-	return sourceViews(status)
-}
-
-func sourceViews(status *statusapi.Status) []sourceView {
+// sources returns no views unless the API is a standalone node's.
+func (*cluster) sources(_ context.Context, p *page) any {
 	titles := map[string]string{
 		staticpod.SourceFile: "Manifest directory",
 		control.SourceGit:    "Manifest repository",
 		staticpod.SourceHTTP: "Manifest URL",
 		staticpod.SourceAPI:  "API",
 	}
-	views := make([]sourceView, len(status.Sources))
-	for i, s := range status.Sources {
-		views[i] = sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
+	var views []sourceView
+	for _, s := range p.status.Sources {
+		v := sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
 		var problems []health.Problem
 		if s.Name != staticpod.SourceAPI {
-			problems = problemsOf(s, status)
-			views[i].Files = manifestFiles(s, problems)
+			v.Files, problems = manifestFiles(s, &p.status.Report)
 		}
 		switch {
 		case s.State != control.SourceOK:
-			views[i].Status.Level = bad
+			v.Status.Level = bad
 		case s.Repository != nil && s.Repository.Rejected != nil:
-			views[i].Status = state{bad, "commit rejected"}
+			v.Status = state{bad, "commit rejected"}
 		case len(problems) > 0: // "ok" only means that the source can be read
-			views[i].Status = state{bad, plural(len(problems), "error")}
+			v.Status = countProblems(problems)
 		}
+		views = append(views, v)
 	}
 	return views
 }
 
-// problemsOf returns a source's problems. The manifest directory and the repository also get the problems
-// of their objects that the API has rejected, which a source does not list itself.
-func problemsOf(source control.Source, status *statusapi.Status) []health.Problem {
-	listedBy := func(p health.Problem, s control.Source) bool {
-		return slices.ContainsFunc(s.Problems, func(q health.Problem) bool { return q.File == p.File && q.Message == p.Message })
-	}
-	return slices.DeleteFunc(slices.Clone(status.Problems), func(p health.Problem) bool {
-		isListedByOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
-		owner := staticpod.SourceFile
-		if strings.HasPrefix(p.File, control.SourceGit+":") {
-			owner = control.SourceGit
-		}
-		isManifestProblem := p.Reason != "" && p.Reason != manifest.ReasonImageArchive
-		isInItsFiles := source.Name == owner && !isListedByOther && isManifestProblem
-		return !isInItsFiles && !listedBy(p, source)
-	})
-}
-
-// manifestFiles groups a source's objects and problems by file. The files with problems come first.
-func manifestFiles(source control.Source, problems []health.Problem) []*manifestFile {
+// manifestFiles returns a source's files, the worst first, and the problems that the report places in them.
+func manifestFiles(source control.Source, r *control.Report) (_ []*manifestFile, problems []health.Problem) {
 	byName := map[string]*manifestFile{}
 	file := func(name string) *manifestFile {
 		name = cmp.Or(name, source.Place)
 		if byName[name] == nil {
-			byName[name] = &manifestFile{Name: name}
+			byName[name] = &manifestFile{Name: name, Status: state{good, "Applied"}}
 		}
 		return byName[name]
 	}
 	for _, o := range source.Objects {
-		// A place has the form FILE:LINE.
-		colon := strings.LastIndex(o.Place, ":")
-		f := file(o.Place[:max(colon, 0)])
-		f.Objects = append(f.Objects, manifestObject{o, o.Place[colon+1:]})
+		name, line := splitPlace(o.Place)
+		f := file(name)
+		f.Objects = append(f.Objects, manifestObject{o, line})
 	}
-	for _, p := range problems {
-		f := file(p.File)
-		f.Problems = append(f.Problems, p)
+	for _, p := range source.Problems {
+		file(p.File) // An invalid file may have no objects.
+	}
+
+	// An application changes as a whole, so its state holds for each of its files.
+	for _, app := range r.Applications {
+		for _, name := range app.Files {
+			if f := byName[name]; f != nil && app.State != appstatus.Good {
+				f.Status = state{applicationLevel(app.State), app.State}
+			}
+		}
+	}
+	for _, p := range problemsOf(r) {
+		if byName[p.File] != nil || p.File == "" && p.Source == source.Name {
+			problems = append(problems, p)
+			f := file(p.File)
+			f.Problems = append(f.Problems, p)
+			f.Status = countProblems(f.Problems)
+		}
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b *manifestFile) int {
-		return cmp.Or(min(len(b.Problems), 1)-min(len(a.Problems), 1), cmp.Compare(a.Name, b.Name))
-	})
+		return cmp.Or(b.Status.Level.severity()-a.Status.Level.severity(), cmp.Compare(a.Name, b.Name))
+	}), problems
+}
+
+// splitPlace splits the place of an object, which has the form FILE:LINE.
+func splitPlace(place string) (file, line string) {
+	colon := strings.LastIndex(place, ":")
+	return place[:max(colon, 0)], place[colon+1:]
+}
+
+// countProblems returns the number of errors, or else of warnings.
+func countProblems(problems []health.Problem) state {
+	if errors, _ := health.Split(problems); len(errors) > 0 {
+		return state{bad, plural(len(errors), "error")}
+	}
+	return state{warning, plural(len(problems), "warning")}
 }

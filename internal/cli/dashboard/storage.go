@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -55,41 +54,23 @@ type disk struct {
 
 func (c *cluster) storage(ctx context.Context, p *page) any {
 	nodes, _ := c.nodes.List() // The page is complete without nodes, so an error is not shown.
-	s := storage{ShowNodes: len(nodes) != 1}
+	s := storage{ShowNodes: len(nodes) != 1, Backups: p.status.Backups}
 	node := p.Param("node")
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
-	s.Backups = c.backups(ctx, p)
-
-	var entries []lifecycle.Status
 	var events []v1.Event
 	volumes := list(p, "PersistentVolumes", c.volumes)
-	if status := c.standaloneStatus(ctx, p); status != nil {
-		entries = status.Disks
-	} else if slices.ContainsFunc(volumes, needsExplanation) {
+	if !p.hasNodeReport() && slices.ContainsFunc(volumes, needsExplanation) {
 		events = c.events(ctx, p, "PersistentVolume", metav1.NamespaceDefault, "")
 	}
 
-	chains := joinChains(entries, events, volumes, list(p, "claims", c.claims), list(p, "pods", c.pods))
+	chains := joinChains(p.status.Disks, events, volumes, list(p, "claims", c.claims), list(p, "pods", c.pods))
 	chains = slices.DeleteFunc(chains, func(c chain) bool { return node != "" && s.ShowNodes && !c.isOn(node) })
 	sortDescending(chains, chain.severity)
 	s.Chains = paginate(p, "chains", chains, pageSize/2)
 	isNotable := func(c chain) bool { return len(c.Pods) == 0 || c.severity() > neutral.severity() }
 	s.Folded = len(chains) > 0 && !slices.ContainsFunc(chains, isNotable) && p.Param("chains") == ""
 	return s
-}
-
-// backups returns the scheduled backups of a standalone node, or nil.
-func (c *cluster) backups(ctx context.Context, p *page) *control.Backups {
-	status := c.standaloneStatus(ctx, p)
-	if status == nil || status.Backups == nil {
-		return nil
-	}
-	backups := *status.Backups
-	backups.Volumes = slices.DeleteFunc(slices.Clone(backups.Volumes), func(v control.VolumeBackup) bool {
-		return c.namespace != "" && !strings.HasPrefix(v.Name, c.namespace+"/")
-	})
-	return &backups
 }
 
 // volumeRows returns the volumes of a node, or of all nodes if node is "". The most urgent volume is

@@ -69,3 +69,8 @@ func sortDescending[T any, N cmp.Ordered](rows []T, key func(T) N) {
 		rows[i] = all[i].row
 	}
 }
+
+// filter returns the items that match, in a new slice.
+func filter[T any](items []T, matches func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !matches(item) })
+}

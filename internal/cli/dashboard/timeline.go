@@ -11,6 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
+// outOfMemory is the text of the moment at which the OOM killer has ended a container.
+const outOfMemory = "Out of memory"
+
 // A moment is an entry of a pod's timeline, or an event.
 type moment struct {
 	Time   time.Time
@@ -84,7 +87,7 @@ func runMoments(container string, restarts int32, s v1.ContainerState) []moment 
 	start.Time = s.Terminated.StartedAt.Time
 	end := moment{Time: s.Terminated.FinishedAt.Time, State: state{neutral, "Exited"}, Detail: fmt.Sprintf("%s, exit code %d", container, s.Terminated.ExitCode)}
 	if s.Terminated.Reason == reason.OOMKilled {
-		end.State = state{bad, "Out of memory"}
+		end.State = state{bad, outOfMemory}
 	} else if s.Terminated.ExitCode != 0 {
 		end.State = state{bad, "Failed"}
 	}

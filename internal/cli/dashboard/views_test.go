@@ -87,7 +87,7 @@ func TestStandalone(t *testing.T) {
 	withLine := broken
 	withLine.Text = "imag: " + hostile
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{
+	report := control.Report{
 		Problems: []health.Problem{
 			withLine,
 			{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected", Withheld: true},
@@ -95,9 +95,12 @@ func TestStandalone(t *testing.T) {
 		},
 		Sources: []control.Source{{
 			Name: "file", State: control.SourceOK, Problems: []health.Problem{broken},
-			Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-n1", Place: hostile + ":3", Kept: true}},
+			Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-n1", Place: hostile + ":3", Kept: true}, {Kind: "Secret", Place: "secret.yaml:1"}},
 		}},
-		Disks: []lifecycle.Status{{Path: hostile, State: lifecycle.StateCleaning, Progress: "zeroing: 40%", LastWipe: &lifecycle.Proof{Method: "zero", Verified: "all blocks"}}},
+	}
+	setStatus(api, statusapi.Status{
+		Report: report,
+		Disks:  []lifecycle.Status{{Path: hostile, State: lifecycle.StateCleaning, Progress: "zeroing: 40%", LastWipe: &lifecycle.Proof{Method: "zero", Verified: "all blocks"}}},
 	})
 	api.Set("pods", decode[v1.PodList](t, `items:
 - metadata: {namespace: default, name: web-n1, uid: mirror, annotations: {kubernetes.io/config.mirror: static}}
@@ -124,10 +127,10 @@ func TestStandalone(t *testing.T) {
 func TestRepositoryView(t *testing.T) {
 	const hostile = "<img src=x>"
 	api := clustersim.Generate(1, 1)
-	api.Set("status", statusapi.Status{
+	setReport(api, control.Report{
 		Problems: []health.Problem{{File: "git:web.yaml", Line: 2, Reason: "NotApplied", Message: "no such image"}},
 		Sources: []control.Source{{Name: "file", State: control.SourceOK}, {
-			Name: control.SourceGit, State: control.SourceOK, LastGood: time.Now(),
+			Name: control.SourceGit, State: control.SourceOK, LastGood: time.Now(), Objects: []control.SourceObject{{Kind: "Deployment", Place: "git:web.yaml:1"}},
 			Repository: &control.Repository{
 				Ref: "main", Paths: []string{"common"},
 				Applied: &control.Commit{Name: "aaaaaaaaaaaaaaaa", Subject: "good", Since: time.Now()},

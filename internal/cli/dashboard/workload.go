@@ -17,7 +17,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -97,14 +96,16 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	}
 
 	sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
-	withSilenced, past := c.allProblems(ctx, p, objects)
-	problems, _ := health.SplitSilenced(withSilenced)
-	status := c.standaloneStatus(ctx, p)
-	places := manifestPlaces(status)
+	r := c.report(ctx, p, objects)
+	// The report may not have a new workload yet.
+	reported := control.Workload{Kind: w.Object.Kind, Namespace: w.Object.Namespace, Name: w.Object.Name, Ready: w.Ready, Desired: w.Desired}
+	if i := slices.IndexFunc(r.Workloads, func(row control.Workload) bool { return row.Object() == w.Object }); i >= 0 {
+		reported = r.Workloads[i]
+	}
 	d := workloadDetail{
-		workloadRow: workloadRows([]workloads.Workload{w}, withSilenced)[0],
+		workloadRow: newWorkloadRow(reported),
 		Created:     w.Meta.CreationTimestamp.Time,
-		Source:      places[w.Object],
+		Source:      manifestPlaces(r.Sources)[w.Object],
 		Rollout:     rollout(w),
 		Schedule:    scheduleOf(objects.CronJobs, w.Object),
 		Pods:        c.podTable(ctx, p, paginate(p, "page", pods, shortPage), objects.Owners()),
@@ -116,25 +117,18 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 		d.Containers = slices.Concat(w.Template.Spec.InitContainers, w.Template.Spec.Containers)
 	}
 
-	related := d.addRelated(objects, w, nodeAddress(list(p, "nodes", c.nodes)))
-	d.Problems = c.withLogs(ctx, problemsAbout(problems, related...))
-	past = pastProblemsAbout(past, related...)
-	d.Past = paginate(p, "past", control.Timeline(past, applicationsOf(status, w.Object), p.now), shortPage)
-	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, shortageMarks(d.Problems, past))
+	related := d.addRelated(objects, w, r)
+	apps := filter(r.Applications, func(a control.Application) bool { return slices.Contains(a.Workloads, w.Object) })
+	d.Problems = c.withLogs(ctx, problemsAbout(r, related...))
+	d.Past = paginate(p, "past", control.Timeline(pastProblemsAbout(r, related...), apps, p.now), shortPage)
+	marks := shortageMarks(r, func(q health.Problem) bool { return slices.Contains(related, q.Object) })
+	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, marks)
 	return d
-}
-
-// applicationsOf returns the applications that contain a workload. status may be nil.
-func applicationsOf(status *statusapi.Status, workload health.Object) []control.Application {
-	if status == nil {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(status.Applications), func(a control.Application) bool { return !slices.Contains(a.Workloads, workload) })
 }
 
 // addRelated adds the workload's autoscalers, Services and Ingress hosts. It returns all objects
 // whose problems the page shows.
-func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Workload, hostIP string) []health.Object {
+func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Workload, r *control.Report) []health.Object {
 	related := []health.Object{w.Object}
 	for _, claim := range d.Claims {
 		related = append(related, claim.Object)
@@ -146,17 +140,16 @@ func (d *workloadDetail) addRelated(objects *workloads.Objects, w workloads.Work
 		}
 	}
 
-	own := workloads.Objects{EndpointSlices: objects.EndpointSlices}
-	for _, s := range objects.Services {
-		if workloads.Selects(s, w.Object.Namespace, w.PodLabels()) {
-			own.Services = append(own.Services, s)
-			related = append(related, workloads.Ref("Service", s))
-		}
+	services := filter(objects.Services, func(s *v1.Service) bool { return workloads.Selects(s, w.Object.Namespace, w.PodLabels()) })
+	for _, s := range services {
+		related = append(related, workloads.Ref("Service", s))
 	}
+	d.Services = serviceRows(filter(r.Services, func(s control.Service) bool {
+		return slices.Contains(related, health.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})
+	}), objects)
 
-	d.Services = serviceRows(&own, hostIP)
 	for _, ingress := range objects.Ingresses {
-		if hosts := ingressLinks(ingress, own.Services); len(hosts) > 0 {
+		if hosts := ingressLinks(ingress, services); len(hosts) > 0 {
 			d.Hosts = append(d.Hosts, hosts...)
 			related = append(related, workloads.Ref("Ingress", ingress))
 		}

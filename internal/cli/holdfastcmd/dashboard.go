@@ -33,12 +33,7 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
 			if err != nil {
 				return err
 			}
-			cfg := dashboard.Config{API: config, Namespace: f.namespace}
-			// With a kubeconfig, the pages must show no more than its user may read.
-			if node := ownNode(g, config); node != nil && f.kubeconfig == "" && os.Getenv("KUBECONFIG") == "" {
-				cfg.JournalDir = node.JournalDir()
-			}
-			server, err := dashboard.New(cfg)
+			server, err := dashboard.New(dashboard.Config{API: config, Namespace: f.namespace})
 			if err != nil {
 				return err
 			}

@@ -1,7 +1,6 @@
 package podlogs
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"time"
@@ -9,7 +8,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -51,22 +49,4 @@ func isOutdated(exit journal.Exit, pods []*v1.Pod) bool {
 		}
 	}
 	return false
-}
-
-// RetainedTail is like [workloads.LogTail] for a pod that is gone. dir is the journal's directory.
-func RetainedTail(ctx context.Context, dir string, p health.Problem) string {
-	exits, _ := journal.List(dir) // A problem is shown without a log that cannot be read.
-	exits = slices.DeleteFunc(exits, func(e journal.Exit) bool {
-		return e.Namespace != p.Object.Namespace || e.Pod != p.Pod || e.Container != p.Log.Container
-	})
-	var lines []string
-	_ = History{Exits: exits[max(len(exits)-1, 0):]}.Read(ctx, Config{
-		Tail:    new(int64(workloads.TailLines)),
-		MaxLine: workloads.LineBytes,
-		Emit: func(line Line) error {
-			lines = append(lines, line.Text)
-			return nil
-		},
-	})
-	return strings.Join(lines, "\n")
 }

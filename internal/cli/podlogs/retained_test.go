@@ -13,7 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
 func TestLastFailure(t *testing.T) {
@@ -101,9 +100,5 @@ func TestHistory(t *testing.T) {
 	write("ns_p_p/c/10.log.20260101-120006.gz", "damaged")
 	if got, err := read(Config{Container: "c"}); err == nil || got != "1,2,3,4,seven,9" {
 		t.Errorf("got %q, %v; want the other files and an error", got, err)
-	}
-	problem := health.Problem{Object: health.Object{Namespace: "ns"}, Pod: "gone", Log: health.Log{Container: "c"}}
-	if got := RetainedTail(t.Context(), filepath.Join(dir, "journal"), problem); got != "1\n3" {
-		t.Errorf("the tail of a removed pod is %q", got)
 	}
 }

@@ -18,21 +18,13 @@ import (
 // Path is the non-resource URL of the Status.
 const Path = "/holdfast/status"
 
-// Status is the response at Path.
+// Status is the response at Path: the report that "holdfast status" prints, and what the dashboard shows in addition.
 type Status struct {
-	Node     string                `json:"node"`
-	Ready    bool                  `json:"ready"`
-	Problems []health.Problem      `json:"problems"`
-	Warnings []health.Problem      `json:"warnings"`
-	Silenced []health.Problem      `json:"silenced,omitempty"`
-	Past     []control.PastProblem `json:"past,omitempty"`
-	Sources  []control.Source      `json:"sources"`
-	Disks    []lifecycle.Status    `json:"disks"`
-	Backups  *control.Backups      `json:"backups,omitempty"`
-
-	Applications []control.Application `json:"applications,omitempty"`
-	Summaries    []appstatus.Summary   `json:"summaries,omitempty"`
-	Downloads    control.Downloads     `json:"downloads,omitempty"`
+	control.Report
+	// Errors has the report's Problems under the key that scripts read at Path.
+	Errors    []health.Problem    `json:"problems"`
+	Summaries []appstatus.Summary `json:"summaries,omitempty"`
+	Disks     []lifecycle.Status  `json:"disks"`
 }
 
 // New builds a Status, in which each problem has the manifest line that it refers to. read returns
@@ -54,21 +46,9 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 		}
 		return problems
 	}
-	return Status{
-		Node:     r.Node,
-		Ready:    r.Ready,
-		Problems: withLines(r.Problems),
-		Warnings: withLines(r.Warnings),
-		Silenced: r.Silenced,
-		Past:     r.Past,
-		Sources:  r.Sources,
-		Disks:    disks,
-		Backups:  r.Backups,
-
-		Applications: r.Applications,
-		Summaries:    appstatus.Summarize(&r),
-		Downloads:    r.Downloads,
-	}
+	r.Problems = withLines(r.Problems)
+	r.Warnings = withLines(r.Warnings)
+	return Status{Report: r, Errors: r.Problems, Summaries: appstatus.Summarize(&r), Disks: disks}
 }
 
 // Handler serves the Status that get returns, and passes the requests of commands to a [control.RemoteHandler].

@@ -58,10 +58,10 @@ func ClaimsOf(pod *v1.Pod) []health.Object {
 
 // The bounds of a problem's excerpt of a log.
 const (
-	TailLines = 5
+	tailLines = 5
 	// tailBytes is the most that is read. The API counts the bytes from the first of the lines.
 	tailBytes = 64 << 10
-	LineBytes = 300
+	lineBytes = 300
 )
 
 // LogTail returns the last lines of the container log that a problem refers to.
@@ -70,7 +70,7 @@ func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) st
 	options := &v1.PodLogOptions{
 		Container:  p.Log.Container,
 		Previous:   p.Log.Previous,
-		TailLines:  new(int64(TailLines)),
+		TailLines:  new(int64(tailLines)),
 		LimitBytes: new(int64(tailBytes)),
 	}
 	data, err := client.Pods(p.Object.Namespace).GetLogs(p.Pod, options).DoRaw(ctx)
@@ -79,8 +79,8 @@ func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) st
 	}
 	lines := strings.Split(strings.TrimRight(string(data), "\r\n"), "\n")
 	for i, line := range lines {
-		if len(line) > LineBytes {
-			lines[i] = strings.ToValidUTF8(line[:LineBytes], "") + "…"
+		if len(line) > lineBytes {
+			lines[i] = strings.ToValidUTF8(line[:lineBytes], "") + "…"
 		}
 	}
 	return strings.Join(lines, "\n")
