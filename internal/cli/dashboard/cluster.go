@@ -168,6 +168,13 @@ func list[T apicache.Object](p *page, what string, w *apicache.Watch[T]) []T {
 	return items
 }
 
+// listVolumes returns the PersistentVolumes, without those of other namespaces' claims.
+func (c *cluster) listVolumes(p *page) []*v1.PersistentVolume {
+	return filter(list(p, "PersistentVolumes", c.volumes), func(pv *v1.PersistentVolume) bool {
+		return c.namespace == "" || pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.Namespace == c.namespace
+	})
+}
+
 // name identifies the cluster in the page's header: by its node, if it has only one.
 func (c *cluster) name() string {
 	name := c.host

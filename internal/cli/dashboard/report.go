@@ -27,6 +27,9 @@ func (c *cluster) nodeStatus(ctx context.Context, p *page) statusapi.Status {
 	if !apierrors.IsNotFound(err) {
 		p.note("a standalone node's problems, sources and disks ("+statusapi.Path+")", err)
 	}
+	if c.namespace != "" {
+		return narrow(status, c.namespace)
+	}
 	return status
 }
 
@@ -59,7 +62,7 @@ func (c *cluster) rulesInput(ctx context.Context, p *page, objects *workloads.Ob
 		Now:               p.now,
 		Objects:           &evaluated,
 		Nodes:             list(p, "nodes", c.nodes),
-		PersistentVolumes: list(p, "PersistentVolumes", c.volumes),
+		PersistentVolumes: c.listVolumes(p),
 		Volumes:           listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil),
 	}
 	if len(in.Nodes) == 0 {

@@ -31,9 +31,14 @@ type site string
 
 func start(t *testing.T, api *clustersim.API) site {
 	t.Helper()
+	return startIn(t, api, "")
+}
+
+func startIn(t *testing.T, api *clustersim.API, namespace string) site {
+	t.Helper()
 	upstream := httptest.NewServer(api)
 	t.Cleanup(upstream.Close)
-	s, err := New(Config{API: &rest.Config{Host: upstream.URL}})
+	s, err := New(Config{API: &rest.Config{Host: upstream.URL}, Namespace: namespace})
 	if err != nil {
 		t.Fatal(err)
 	}

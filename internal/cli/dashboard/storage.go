@@ -59,7 +59,7 @@ func (c *cluster) storage(ctx context.Context, p *page) any {
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
 	var events []v1.Event
-	volumes := list(p, "PersistentVolumes", c.volumes)
+	volumes := c.listVolumes(p)
 	if !p.hasNodeReport() && slices.ContainsFunc(volumes, needsExplanation) {
 		events = c.events(ctx, p, "PersistentVolume", metav1.NamespaceDefault, "")
 	}

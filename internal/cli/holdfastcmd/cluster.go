@@ -47,16 +47,29 @@ func (f *clusterFlags) source(g *global) (_ *top.Source, namespace string, err e
 // config returns the client configuration and namespace of the cluster that the user selected, or
 // else of this host's node.
 func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
+	config, loader, err := f.load(g)
+	if err != nil {
+		return nil, "", err
+	}
+	namespace, _, err := loader.Namespace()
+	if err != nil {
+		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+	}
+	return config, namespace, nil
+}
+
+// load is like config, but returns the loaded kubeconfig in place of the namespace.
+func (f *clusterFlags) load(g *global) (*rest.Config, clientcmd.ClientConfig, error) {
 	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: f.kubeconfig}
 	if f.kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
 		rules = clientcmd.NewDefaultClientConfigLoadingRules()
 	} else if f.kubeconfig == "" {
 		in, err := g.open()
 		if err != nil {
-			return nil, "", err
+			return nil, nil, err
 		}
 		if err := checkAPI(in); err != nil {
-			return nil, "", &exitError{exitNotRunning, fmt.Errorf("%w, or name a cluster with --kubeconfig", err)}
+			return nil, nil, &exitError{exitNotRunning, fmt.Errorf("%w, or name a cluster with --kubeconfig", err)}
 		}
 		rules.ExplicitPath = in.Kubeconfig()
 	}
@@ -66,17 +79,13 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 	config, err := loader.ClientConfig()
 	switch {
 	case clientcmd.IsEmptyConfig(err) && rules.ExplicitPath == "":
-		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this host's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
+		return nil, nil, fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this host's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
 	case clientcmd.IsEmptyConfig(err):
-		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
+		return nil, nil, fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
 	case err != nil:
-		return nil, "", fmt.Errorf("kubeconfig: %w", kubeconfigfile.Explain(err, rules.GetLoadingPrecedence()...))
+		return nil, nil, fmt.Errorf("kubeconfig: %w", kubeconfigfile.Explain(err, rules.GetLoadingPrecedence()...))
 	}
-	namespace, _, err := loader.Namespace()
-	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
-	}
-	return config, namespace, nil
+	return config, loader, nil
 }
 
 // checkAPI returns an error if this user cannot use the API of this host's node.

@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/signal"
@@ -14,6 +15,7 @@ import (
 
 func newDashboard(g *global) *cobra.Command {
 	var f clusterFlags
+	var allNamespaces bool
 	var port uint16
 	cmd := &cobra.Command{
 		Use:   "dashboard",
@@ -29,9 +31,13 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
   ssh -tL 8001:localhost:8001 edge-1 sudo holdfast dashboard --port 8001`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			config, _, err := f.config(g)
+			config, loader, err := f.load(g)
 			if err != nil {
 				return err
+			}
+			kubeconfig, _ := loader.RawConfig() // It is loaded already.
+			if current := kubeconfig.Contexts[cmp.Or(f.context, kubeconfig.CurrentContext)]; current != nil && !allNamespaces {
+				f.namespace = cmp.Or(f.namespace, current.Namespace)
 			}
 			server, err := dashboard.New(dashboard.Config{API: config, Namespace: f.namespace})
 			if err != nil {
@@ -41,8 +47,10 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
 		},
 	}
 	f.addTo(cmd)
-	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "show only this namespace (default all)")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "show only this namespace (default that of the kubeconfig's context, else all)")
+	cmd.Flags().BoolVarP(&allNamespaces, "all-namespaces", "A", false, "show all namespaces, whatever the context names")
 	cmd.Flags().Uint16Var(&port, "port", 0, "port on 127.0.0.1 (default any free port)")
+	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
 	return cmd
 }
 
