@@ -70,6 +70,7 @@ func templateFuncs() template.FuncMap {
 		"bytes":       formatBytes,
 		"clock":       formatClock,
 		"logText":     logText,
+		"zone":        func() string { return time.Now().Format("MST") },
 		"claimURL":    claimURL,
 		"podURL":      podURL,
 		"workloadURL": workloadURL,
@@ -113,8 +114,8 @@ func formatCPU(n int64) string {
 	return cores + " cores"
 }
 
-// formatClock formats a time within a week of now, in the zone of the dashboard's host.
-func formatClock(t time.Time) string { return t.Local().Format("Mon Jan 2 15:04") }
+// formatClock formats a time within a week of now, in the zone of the dashboard's host, which holds for the whole page.
+func formatClock(t time.Time) string { return t.Local().Format("Mon Jan 2 15:04 MST") }
 
 // formatSpan formats an estimate, in one unit.
 func formatSpan(d time.Duration) string { return duration.ShortHumanDuration(d) }

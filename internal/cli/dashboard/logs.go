@@ -7,6 +7,7 @@ import (
 	"mime"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -96,13 +97,17 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	return l
 }
 
-// A logEvent is a line of a log, or the reason why there are no more.
+// A logEvent is a line of a log, or else the state of its stream.
 type logEvent struct {
-	Time string `json:"time,omitempty"`
+	// Time orders the lines. Clock is the time to show.
+	Time  string `json:"time,omitempty"`
+	Clock string `json:"clock,omitempty"`
 	// Source names the line's container, if the log may combine several containers.
 	Source string `json:"source,omitempty"`
 	Text   string `json:"text,omitempty"`
 	Error  string `json:"error,omitempty"`
+	// NoMatch means that a search has read the whole log and found nothing so far.
+	NoMatch bool `json:"noMatch,omitempty"`
 	// End tells the browser not to reconnect.
 	End bool `json:"end,omitempty"`
 }
@@ -136,7 +141,7 @@ func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveLog sends the log of the pods in cfg, as a file or as events. A browser that reconnects
-// presents the time of its last line. source returns the name that precedes a line, or "".
+// presents the time of its last line. The parameter q searches the whole log. source returns the name that precedes a line, or "".
 func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
 	cfg.Client = s.cluster.client.CoreV1()
 	cfg.Previous = r.FormValue("run") == "previous"
@@ -145,24 +150,37 @@ func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Co
 		return
 	}
 
-	cfg.Follow = !cfg.Previous
-	cfg.MaxLine = maxLogLine
-	cfg.Tail = new(int64(logTail))
-	if seen, err := time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")); err == nil {
-		cfg.Since = seen
+	search := strings.ToLower(r.FormValue("q"))
+	matches := func(line podlogs.Line) bool {
+		return strings.Contains(strings.ToLower(source(line)+" "+logText(line.Text)), search)
 	}
-	if cfg.Previous || !cfg.Since.IsZero() {
-		cfg.Tail = new(int64(resumeTail))
-	}
-
 	events := startStream(w)
-	cfg.Emit = func(line podlogs.Line) error {
-		stamp := line.Time.UTC().Format(logTime)
-		return events.send(stamp, logEvent{Time: stamp, Source: source(line), Text: cli.LogText(line.Text, "\t")})
-	}
 	// A send fails only if the browser has disconnected, which ends the request's context.
 	cfg.Warn = func(err error) { _ = events.send("", logEvent{Error: cli.Visible(err.Error())}) }
-	_ = events.send("", logEvent{}) // clears an earlier error
+	cfg.Recovered = func() { _ = events.send("", logEvent{}) }
+	cfg.Recovered() // The browser may still show an error of its last connection.
+
+	cfg.MaxLine = maxLogLine
+	cfg.Since, _ = time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")) // It is zero for a new connection.
+	switch {
+	case search != "":
+		if hasNoMatch(r.Context(), cfg, matches) {
+			_ = events.send("", logEvent{NoMatch: true})
+		}
+	case cfg.Previous || !cfg.Since.IsZero():
+		cfg.Tail = new(int64(resumeTail))
+	default:
+		cfg.Tail = new(int64(logTail))
+	}
+
+	cfg.Follow = !cfg.Previous
+	cfg.Emit = func(line podlogs.Line) error {
+		if !matches(line) {
+			return nil
+		}
+		stamp := line.Time.UTC().Format(logTime)
+		return events.send(stamp, logEvent{Time: stamp, Clock: line.Time.Local().Format(time.TimeOnly), Source: source(line), Text: logText(line.Text)})
+	}
 	if err := podlogs.Read(r.Context(), cfg); err != nil {
 		cfg.Warn(err)
 	} else if cfg.Previous {
@@ -170,7 +188,22 @@ func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Co
 	}
 }
 
-// download sends all that the node retains of the current or previous runs, unchanged.
+// hasNoMatch reports whether all logs can be read to their present end without a match. A followed log has no end
+// that would show that.
+func hasNoMatch(ctx context.Context, cfg podlogs.Config, matches func(podlogs.Line) bool) bool {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	cfg.Warn = func(error) { stop() }
+	cfg.Emit = func(line podlogs.Line) error {
+		if matches(line) {
+			stop()
+		}
+		return nil
+	}
+	return podlogs.Read(ctx, cfg) == nil && ctx.Err() == nil
+}
+
+// download sends all that the node retains of the current or previous runs, unchanged and in order of time.
 func download(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
 	name := r.PathValue("name") + "-" + cmp.Or(cfg.Container, "all") + ".log"
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -12,9 +12,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -270,10 +274,78 @@ func TestLogs(t *testing.T) {
 	}
 }
 
+// numberedLog serves 400 lines, of which the container "main" has the even seconds and "side" the odd.
+func numberedLog(w http.ResponseWriter, r *http.Request) {
+	first := 0
+	if tail, err := strconv.Atoi(r.FormValue("tailLines")); err == nil {
+		first = max(400-tail, 0)
+	}
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	if r.FormValue("container") == "side" {
+		start = start.Add(time.Second)
+	}
+	for i := first; i < 400; i++ {
+		fmt.Fprintf(w, "%s Line %d.\n", start.Add(time.Duration(2*i)*time.Second).Format(time.RFC3339), i)
+	}
+}
+
+// logEvents returns the first events of a log's stream, after the one that every stream begins with.
+func (s site) logEvents(t *testing.T, path string, count int) []logEvent {
+	t.Helper()
+	response := s.open(t, path)
+	defer response.Body.Close()
+	stream := bufio.NewReader(response.Body)
+	events := make([]logEvent, 1+count)
+	for i := range events {
+		if !nextEvent(t, stream, &events[i]) {
+			t.Fatalf("the stream ended after %+v", events[:i])
+		}
+	}
+	return events[1:]
+}
+
+func TestSearchReadsTheWholeLog(t *testing.T) {
+	t.Parallel()
+	s := start(t, logAPI(t, numberedLog))
+	found := s.logEvents(t, "logs/default/web/_all?q=line+150.", 2)
+	if found[0].Text != "Line 150." || found[1].Text != "Line 150." || found[0].Source == found[1].Source {
+		t.Errorf("got %+v, want the line of each container", found)
+	}
+	at, err := time.Parse(time.RFC3339, found[0].Time)
+	if want := at.Local().Format(time.TimeOnly); err != nil || found[0].Clock != want {
+		t.Errorf("got the clock %q, %v; want %s, in the zone of the page's other times", found[0].Clock, err, want)
+	}
+	if got := s.logEvents(t, "logs/default/web/_all?q=line+400", 1)[0]; !got.NoMatch {
+		t.Errorf("got %+v, want no match", got)
+	}
+}
+
+func TestLogErrorEndsWithoutANewLine(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int32
+	s := start(t, logAPI(t, func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) <= 2 { // The search fails too, so it must not report "no match".
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
+	if got := s.logEvents(t, "logs/default/web/main?q=x", 2); got[0].Error == "" || got[1] != (logEvent{}) {
+		t.Errorf("got %+v, want an error and its end", got)
+	}
+}
+
+func TestDownloadIsMergedByTime(t *testing.T) {
+	t.Parallel()
+	lines := slices.Collect(strings.Lines(start(t, logAPI(t, numberedLog)).markup(t, "logs/default/web/_all?download=true")))
+	if len(lines) != 800 || !slices.IsSorted(lines) {
+		t.Errorf("want 800 lines in order of time, got:\n%s", lines)
+	}
+}
+
 func TestLogChoices(t *testing.T) {
 	t.Parallel()
 	s := start(t, logAPI(t, func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, "2026-01-01T00:00:01Z of %s%s%s\n", r.FormValue("container"), r.FormValue("previous"), r.FormValue("tailLines"))
+		second := map[string]int{"main": 1, "side": 2}[r.FormValue("container")]
+		fmt.Fprintf(w, "2026-01-01T00:00:0%dZ of %s%s%s\n", second, r.FormValue("container"), r.FormValue("previous"), r.FormValue("tailLines"))
 	}))
 	s.shows(t, "pods/default/web", "Log of main main side All containers Previous run Download")
 	s.shows(t, "pods/default/web?container=side", "Log of side main side All containers Download")
@@ -281,7 +353,7 @@ func TestLogChoices(t *testing.T) {
 	const stamp = "2026-01-01T00:00:01.000000000Z "
 	for path, want := range map[string]string{
 		"main?download=true":              stamp + "of main\n",
-		"_all?download=true":              stamp + "main of main\n" + stamp + "side of side\n",
+		"_all?download=true":              stamp + "main of main\n2026-01-01T00:00:02.000000000Z side of side\n",
 		"_all?download=true&run=previous": stamp + "main of maintrue\n",
 	} {
 		if got := s.markup(t, "logs/default/web/"+path); got != want {

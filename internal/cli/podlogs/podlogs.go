@@ -53,9 +53,10 @@ type Config struct {
 	MaxLine int
 
 	// Emit receives each line, and an error from it ends Read. Warn receives the errors that do not end Read.
-	// Their calls do not overlap.
-	Emit func(Line) error
-	Warn func(error)
+	// Recovered is called when those errors have ended. The calls of all three do not overlap.
+	Emit      func(Line) error
+	Warn      func(error)
+	Recovered func()
 }
 
 // A reader is the state of one Read.
@@ -63,7 +64,7 @@ type reader struct {
 	cfg  Config
 	stop context.CancelCauseFunc
 
-	mu          sync.Mutex // guards the fields below and those of each source, and serializes Emit and Warn
+	mu          sync.Mutex // guards the fields below and those of each source, and serializes the callbacks
 	sources     map[sourceKey]*source
 	lastWarning string
 }
@@ -81,11 +82,13 @@ type source struct {
 	tail *int64
 	// open is set while the log is being read.
 	open bool
+	// failing is set from a failed request until a successful one.
+	failing bool
 	// drained is the ID of an ended run that was read to its end.
 	drained string
 }
 
-// Read emits the selected lines, in order for each container. It returns nil when ctx is done.
+// Read emits the selected lines in order of time, or with Follow in order for each container. It returns nil when ctx is done.
 func Read(ctx context.Context, cfg Config) error {
 	var streams sync.WaitGroup
 	defer streams.Wait()
@@ -102,9 +105,12 @@ func Read(ctx context.Context, cfg Config) error {
 		case err != nil:
 			r.warn(running, err)
 		case cfg.Follow:
-			r.openAll(running, pods, tail, streams.Go)
+			for _, log := range r.pendingLogs(running, pods, tail) {
+				streams.Go(func() { r.emit(running, log) })
+			}
+			r.reportRecovery()
 		default:
-			r.openAll(running, pods, tail, func(read func()) { read() })
+			r.emit(running, merge(r.pendingLogs(running, pods, tail)))
 		}
 		tail = nil // A container that appears later is read from its first line.
 
@@ -123,9 +129,9 @@ func Read(ctx context.Context, cfg Config) error {
 	return context.Cause(running)
 }
 
-// openAll reads each log that may have new lines and is not being read. It calls start with the function
-// that reads one log, and start decides whether that function runs in a goroutine.
-func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start func(func())) {
+// pendingLogs acquires each log that may have new lines and is not being read. Iterating over a log reads and
+// releases it.
+func (r *reader) pendingLogs(ctx context.Context, pods []*v1.Pod, tail *int64) (logs []iter.Seq[Line]) {
 	current := map[sourceKey]bool{}
 	for _, pod := range pods {
 		for _, status := range workloads.ContainerStatuses(pod) {
@@ -137,10 +143,10 @@ func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start
 				continue
 			}
 			if s := r.acquire(key, run, tail); s != nil {
-				start(func() {
-					err := r.stream(ctx, pod, status, s)
+				logs = append(logs, func(yield func(Line) bool) {
+					err := r.stream(ctx, pod, status, s, yield)
+					r.release(s, run, ended, err)
 					r.warn(ctx, err)
-					r.release(s, run, ended && err == nil)
 				})
 			}
 		}
@@ -148,6 +154,7 @@ func (r *reader) openAll(ctx context.Context, pods []*v1.Pod, tail *int64, start
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.sources, func(key sourceKey, s *source) bool { return !current[key] && !s.open })
+	return logs
 }
 
 // runOf returns the ID of the run whose log a request gets, or "" if there is none.
@@ -180,18 +187,19 @@ func (r *reader) acquire(key sourceKey, run string, tail *int64) *source {
 	return s
 }
 
-func (r *reader) release(s *source, run string, drained bool) {
+func (r *reader) release(s *source, run string, ended bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.open = false
-	if drained {
+	s.failing = err != nil
+	if ended && err == nil {
 		s.drained = run
 	}
 }
 
-// stream emits the lines of a container that follow the source's last line. Only the caller that has
+// stream yields the lines of a container that follow the source's last line. Only the caller that has
 // acquired the source touches the fields last and tail.
-func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerStatus, s *source) error {
+func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerStatus, s *source, yield func(Line) bool) error {
 	options := &v1.PodLogOptions{
 		Container:  status.Name,
 		Follow:     r.cfg.Follow,
@@ -209,6 +217,9 @@ func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerSt
 		return fmt.Errorf("read the log of %s/%s: %w", pod.Name, status.Name, err)
 	}
 	defer log.Close()
+	r.mu.Lock()
+	s.failing = false
+	r.mu.Unlock()
 	if s.tail != nil && *s.tail == 0 {
 		s.last = opened // a later request must not return what this one skips
 	}
@@ -223,20 +234,38 @@ func (r *reader) stream(ctx context.Context, pod *v1.Pod, status *v1.ContainerSt
 		// SinceTime has whole seconds, so the response may repeat lines that were emitted before.
 		if at.After(seen) {
 			s.last = at
-			r.emit(ctx, Line{pod.Name, status.Name, at, rest})
+			if !yield(Line{pod.Name, status.Name, at, rest}) {
+				break
+			}
 		}
 	}
 	return nil
 }
 
-func (r *reader) emit(ctx context.Context, line Line) {
+func (r *reader) emit(ctx context.Context, log iter.Seq[Line]) {
+	for line := range log {
+		r.mu.Lock()
+		if ctx.Err() == nil {
+			if err := r.cfg.Emit(line); err != nil {
+				r.stop(err) // This also cancels the requests, which ends the log.
+			}
+		}
+		r.mu.Unlock()
+	}
+}
+
+// reportRecovery calls Recovered if each log that has caused a warning is readable again, or is gone with its pod.
+func (r *reader) reportRecovery() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if ctx.Err() != nil {
-		return
+	for _, s := range r.sources {
+		if s.failing {
+			return
+		}
 	}
-	if err := r.cfg.Emit(line); err != nil {
-		r.stop(err)
+	if r.lastWarning != "" && r.cfg.Recovered != nil {
+		r.lastWarning = ""
+		r.cfg.Recovered()
 	}
 }
 

@@ -86,8 +86,9 @@ func TestFollowsRestartsRolloutsAndOutages(t *testing.T) {
 		go func() {
 			done <- Read(t.Context(), Config{
 				Client: client, Pods: n.list, Follow: true, MaxLine: 100,
-				Emit: func(l Line) error { got = append(got, l.Pod+" "+l.Text); return nil },
-				Warn: func(error) { got = append(got, "warning") },
+				Emit:      func(l Line) error { got = append(got, l.Pod+" "+l.Text); return nil },
+				Warn:      func(error) { got = append(got, "warning") },
+				Recovered: func() { got = append(got, "recovered") },
 			})
 		}()
 		n.change(func() {})
@@ -101,7 +102,7 @@ func TestFollowsRestartsRolloutsAndOutages(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		if diff := cmp.Diff([]string{"a one", "warning", "a during the outage", "a restarted", "b replaced"}, got); diff != "" {
+		if diff := cmp.Diff([]string{"a one", "warning", "a during the outage", "recovered", "a restarted", "b replaced"}, got); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	})

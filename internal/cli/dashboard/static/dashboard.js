@@ -3,10 +3,11 @@
 "use strict";
 
 const heartbeatTimeout = 45_000;
+const searchDelay = 250;
 const maxLogLines = 2000;
 const content = document.getElementById("content");
 
-let updates, watchdog, log;
+let updates, watchdog, log, searchTimer;
 
 // patch makes the children of have equal to those of want. It keeps the nodes that it can, and with
 // them the focus, the selection and what the user has typed or opened.
@@ -74,27 +75,35 @@ function follow() {
   };
 }
 
-// followLog connects the page's log element, if it has a new one, to its stream.
+// followLog connects the page's log element to its stream, if the element or the search is new.
 function followLog() {
   const element = document.hidden ? null : document.getElementById("log");
-  if (element === (log?.element ?? null)) return;
+  const search = document.getElementById("log-search")?.value;
+  if (element === (log?.element ?? null) && search === log?.search) return;
   log?.source.close();
-  log = element && { element, source: new EventSource(element.dataset.stream) };
-  if (!log) return;
+  log = null;
+  if (!element) return;
+  const url = new URL(element.dataset.stream, document.baseURI);
+  url.searchParams.set("q", search);
+  const source = new EventSource(url);
+  log = { element, search, source };
+  element.dataset.empty = search ? "Searching…" : "No output yet.";
   element.replaceChildren();
   let pending = [];
   const flush = () => {
+    if (log?.source !== source) return; // the lines are those of an earlier search
     const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
     for (const line of pending.slice(-maxLogLines)) insertInOrder(element, logLine(line));
     pending = [];
     while (element.childElementCount > maxLogLines) element.firstChild.remove();
     if (atEnd) element.scrollTop = element.scrollHeight;
   };
-  log.source.onmessage = (event) => {
+  source.onmessage = (event) => {
     const line = JSON.parse(event.data);
-    if (line.end) return event.target.close();
-    element.dataset.error = line.error ?? "";
-    if (line.time && pending.push(line) === 1) requestAnimationFrame(flush);
+    if (line.end) source.close();
+    else if (line.noMatch) element.dataset.empty = "No match in the whole log.";
+    else if (!line.time) element.dataset.error = line.error ?? "";
+    else if (pending.push(line) === 1) requestAnimationFrame(flush);
   };
 }
 
@@ -105,28 +114,25 @@ function insertInOrder(element, line) {
   element.insertBefore(line, before ? before.nextSibling : element.firstChild);
 }
 
-// filterLine hides a line of the log that lacks the text searched for.
-function filterLine(line) {
-  const wanted = document.getElementById("log-search").value.toLowerCase();
-  line.hidden = !line.textContent.toLowerCase().includes(wanted);
-}
-
-function logLine({ time, source, text }) {
+function logLine({ time, clock, source, text }) {
   const stamp = document.createElement("time");
   stamp.dateTime = time;
-  stamp.textContent = new Date(time).toTimeString().slice(0, 8) + " ";
+  stamp.textContent = clock + " ";
   const line = document.createElement("div");
   const label = document.createElement("span");
   label.className = "source";
   label.textContent = source ? source + " " : "";
   line.append(stamp, label, text ?? "");
-  filterLine(line);
   return line;
 }
 
 // Filters apply as they are typed, and are part of the URL.
 content.addEventListener("input", (event) => {
-  if (event.target.id === "log-search") return [...document.getElementById("log").children].forEach(filterLine);
+  if (event.target.id === "log-search") {
+    clearTimeout(searchTimer);
+    searchTimer = setTimeout(followLog, searchDelay);
+    return;
+  }
   const form = event.target.form;
   const query = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
   history.replaceState(null, "", form.action + (query.size ? "?" + query : ""));
