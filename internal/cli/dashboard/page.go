@@ -39,6 +39,8 @@ type page struct {
 	// Outage is why the API cannot be reached, and LastContact when it last responded.
 	Outage      string
 	LastContact time.Time
+	// Rejected is set if the API no longer accepts the user's credentials. The page then has no Data.
+	Rejected bool
 	// Notices explain what is missing from the page, or may be out of date.
 	Notices []string
 
@@ -99,11 +101,14 @@ func (s *Server) render(r *http.Request, v view, template string) ([]byte, error
 	p.LastContact, err = s.cluster.lastContact(ctx)
 	if err != nil {
 		p.Outage = err.Error()
+		p.Rejected = apierrors.IsUnauthorized(err)
 		cancel() // use cached responses, rather than wait for each request to fail
 	}
 	p.Cluster = s.cluster.name()
-	p.status = s.cluster.nodeStatus(ctx, p)
-	p.Data = v.build(ctx, p)
+	if !p.Rejected {
+		p.status = s.cluster.nodeStatus(ctx, p)
+		p.Data = v.build(ctx, p)
+	}
 	var out bytes.Buffer
 	if err := s.templates.ExecuteTemplate(&out, template, p); err != nil {
 		return nil, fmt.Errorf("render %s: %w", v.template, err)

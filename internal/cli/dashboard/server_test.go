@@ -28,6 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A site is the URL of a running dashboard.
@@ -230,6 +231,21 @@ func TestStreamShowsAnOutage(t *testing.T) {
 	await(false)
 	api.Set("version", apierrors.NewServiceUnavailable("restarting"))
 	await(true)
+}
+
+func TestRevokedAccount(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 1)
+	s := start(t, api)
+	s.shows(t, "pods", "app-00000")
+	api.Set("version", apierrors.NewUnauthorized("Unauthorized"))
+	testkit.Eventually(t, "the page says that the account may be revoked", func() error {
+		if page := textOf(s.markup(t, "pods")); !strings.Contains(page, "the account was revoked") {
+			return errors.New(page)
+		}
+		return nil
+	})
+	s.hides(t, "pods", "does not respond", "app-00000")
 }
 
 // logAPI has the pod default/web, whose containers "main" and "side" have the given log.
