@@ -31,11 +31,18 @@ function patch(have, want) {
 
 function patchAttributes(node, next) {
   for (const name of node.getAttributeNames()) {
-    if (name !== "open" && !next.hasAttribute(name)) node.removeAttribute(name);
+    const isUserChoice = name === "open" && !next.dataset.key;
+    if (!isUserChoice && !next.hasAttribute(name)) node.removeAttribute(name);
   }
   for (const { name, value } of next.attributes) {
     if (node.getAttribute(name) !== value) node.setAttribute(name, value);
   }
+}
+
+// keepFolds opens and folds the problems of want as those of have are, wherever they have moved.
+function keepFolds(have, want) {
+  const isOpen = new Map([...have.querySelectorAll("[data-key]")].map((problem) => [problem.dataset.key, problem.open]));
+  for (const problem of want.querySelectorAll("[data-key]")) problem.open = isOpen.get(problem.dataset.key) ?? problem.open;
 }
 
 function showConnection(connected) {
@@ -67,6 +74,7 @@ function follow() {
     if (markup !== null) {
       const parsed = document.createElement("template");
       parsed.innerHTML = markup;
+      keepFolds(content, parsed.content);
       patch(content, parsed.content);
       followLog();
     }
