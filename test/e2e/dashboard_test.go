@@ -90,7 +90,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		n.remove("secret.yaml")
 	})
 
-	n.subtest("a crashing pod, its timeline and its log", func(t *testing.T) {
+	n.subtest("a crashing pod, its history and its log", func(t *testing.T) {
 		open("pods")
 		n.write("crash.yaml", demoPod("crash", `cat, "/`+markup+`"`, "    resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}\n"))
 		tab.Shows(t, "crash-edge-1", "CrashLoopBackOff", "crash.yaml:1", "hello.yaml:5")
@@ -101,7 +101,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 			t.Errorf("URL and focused field after filtering: %q", got)
 		}
 		open("pods/default/crash-edge-1")
-		tab.Shows(t, "exited with code 1", "holdfast logs pod/crash-edge-1", "Failed main, exit code 1", "Image ready", "BackOff", "demo: open /"+markup)
+		tab.Shows(t, "exited with code 1", "holdfast logs pod/crash-edge-1", "exit code 1,", "Pulled", "BackOff", "demo: open /"+markup)
 		inspect("pod")
 	})
 

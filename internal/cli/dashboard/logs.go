@@ -74,7 +74,7 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 			addChoice(row.Name, row.Name == selected, "container", row.Name, "run", "")
 		}
 		isShown := selected == row.Name || selected == allContainers
-		if isShown && row.HasPrevious {
+		if isShown && row.Previous != nil {
 			restarted = true
 		}
 	}

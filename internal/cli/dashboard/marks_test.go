@@ -65,6 +65,8 @@ func TestChartsMarkEachShortageOnce(t *testing.T) {
 	s.wantMarks(t, "workloads/team-000/statefulset/app-00000", "a child was killed", "killed", "killed", "killed")
 	s.wantMarks(t, "", "pressure")
 	s.shows(t, "pods/team-000/app-00000", "Memory", "shortage, ", ": killed")
+	s.shows(t, "pods/team-000/app-00002", "History", "exited with code 1")
+	s.hides(t, "pods/team-000/app-00000", "exited with code 1")
 }
 
 func TestClusterMarksOnlyOOMKills(t *testing.T) {
@@ -73,9 +75,10 @@ func TestClusterMarksOnlyOOMKills(t *testing.T) {
 	ended := time.Now().Add(-30 * time.Minute).UTC().Format(time.RFC3339)
 	api.Set("pods", decode[v1.PodList](t, `items:
 - metadata: {namespace: team-000, name: app-00000}
+  spec: {containers: [{name: crash}, {name: hog}]}
   status:
     containerStatuses:
     - {name: hog, state: {running: {}}, lastState: {terminated: {reason: OOMKilled, exitCode: 137, finishedAt: "`+ended+`"}}}
     - {name: crash, state: {running: {}}, lastState: {terminated: {exitCode: 1, finishedAt: "`+ended+`"}}}`))
-	start(t, api).wantMarks(t, "pods/team-000/app-00000", "Out of memory")
+	start(t, api).wantMarks(t, "pods/team-000/app-00000", "container hog ran out of memory")
 }

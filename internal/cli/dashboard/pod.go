@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -26,7 +27,6 @@ type podDetail struct {
 	Activity   []graph
 	Network    *v1alpha1.Network
 	Containers []containerRow
-	Timeline   []moment
 	Events     []moment
 	Log        logPanel
 }
@@ -36,8 +36,8 @@ type containerRow struct {
 	Init        bool
 	State       state
 	Restarts    int32
-	// HasPrevious is set if the container has a previous run.
-	HasPrevious bool
+	// Previous is nil unless the container has a previous run.
+	Previous    *v1.ContainerStateTerminated
 	CPU, Memory string
 }
 
@@ -58,6 +58,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	d := podDetail{
 		podRow:   newPodRow(pod, manifestPlaces(r.Sources)[owner]),
 		Problems: c.withLogs(ctx, problemsOfPod(problemsAbout(r, owner, self), pod)),
+		Past:     paginate(p, "past", filter(pastProblemsAbout(r, owner, self), func(q control.PastProblem) bool { return isPastOfPod(q, self) }), shortPage/2),
 		// History beyond an hour is stored by workload. Only a pod that belongs to no workload gets a
 		// longer window, below.
 		Window: hourWindow(),
@@ -65,7 +66,6 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	switch {
 	case owner.Kind == "Pod":
 		d.Window = p.Window()
-		d.Past = paginate(p, "past", pastProblemsAbout(r, owner), shortPage/2)
 	case isWorkload(owner.Kind):
 		d.Workload = &link{owner.Kind + " " + owner.Name, workloadURL(owner.Kind, owner.Namespace, owner.Name)}
 	default:
@@ -78,23 +78,30 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 		uid := e.InvolvedObject.UID
 		return uid != "" && uid != pod.UID && string(uid) != pod.Annotations[staticpod.MirrorAnnotation]
 	})
-	d.Timeline = timeline(pod, events)
 	d.Events = eventMoments(events)
 
 	usage := c.podUsage(ctx, p, []cache.ObjectName{name}, d.Window, true)[name]
 	cpu, memory := podPlots(usage)
 	marks := shortageMarks(r, func(q health.Problem) bool { return q.Object == self || q.Object == owner && q.Pod == pod.Name })
-	if !p.hasNodeReport() { // Without a journal, only the pod's status has earlier kills.
-		marks = filter(d.Timeline, func(m moment) bool { return m.State.Text == outOfMemory })
+	d.Containers = containerRows(pod, usage)
+	for _, row := range d.Containers {
+		// Without a journal, only the pod's status has a kill that is no longer a problem.
+		if run := row.Previous; !p.hasNodeReport() && len(marks) == 0 && run != nil && run.Reason == reason.OOMKilled {
+			marks = append(marks, moment{Time: run.FinishedAt.Time, State: state{bad, "container " + row.Name + " ran out of memory"}})
+		}
 	}
 	d.Charts = []graph{cpu.chart(d.Window, marks), memory.chart(d.Window, marks)}
 	if usage != nil {
 		d.Network = usage.Network
 		d.Activity = activityCharts(usage.Activity, usage.History, d.Window, marks)
 	}
-	d.Containers = containerRows(pod, usage)
 	d.Log = podLog(p, pod, d.Containers)
 	return d
+}
+
+// isPastOfPod reports whether a past problem of a pod or its workload was that of the pod.
+func isPastOfPod(p control.PastProblem, pod health.Object) bool {
+	return p.Object == pod || p.Exit != nil && slices.ContainsFunc(p.Exit.Runs, func(r control.Run) bool { return r.Pod == pod.Name })
 }
 
 // containerRows lists a pod's containers, init containers first. usage may be nil.
@@ -107,7 +114,7 @@ func containerRows(pod *v1.Pod, usage *v1alpha1.PodStats) []containerRow {
 			status = statuses[j]
 		}
 		row := containerRow{Name: c.Name, Image: c.Image, Init: i < len(pod.Spec.InitContainers), State: containerState(status), Restarts: status.RestartCount}
-		row.HasPrevious = status.LastTerminationState.Terminated != nil
+		row.Previous = status.LastTerminationState.Terminated
 		for _, s := range cmp.Or(usage, &v1alpha1.PodStats{}).Containers {
 			if s.Name == c.Name && s.Usage != nil {
 				row.CPU = formatCPU(s.Usage.CPU)

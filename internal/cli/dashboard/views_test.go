@@ -5,9 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -52,7 +50,7 @@ func TestCluster(t *testing.T) {
 		"pods?namespace=team-001&page=9": {"Pods 20 of 120", "app-00100"},
 		"pods?node=node-0001":            {"Pods 10 of 120 on node-0001"},
 		"pods?show=problems&page=-1":     {"No pod matches"},
-		"pods/team-000/app-00001":        {"app-00001 Running", "StatefulSet app-00000", "limit 256 MiB", "Log of main", "Pod created"},
+		"pods/team-000/app-00001":        {"app-00001 Running", "StatefulSet app-00000", "limit 256 MiB", "Log of main", "Events"},
 		"pods/team-000/gone":             {"There is no such pod"},
 		"storage":                        {"fastest", "10%", "3h", "fullest", "80%", "/mnt/disks/0 bound", "local-data-00000 Bound", "data-00000 Bound", "app-00000 Running"},
 		"sources":                        {"Manifests are shown for a standalone node"},
@@ -113,7 +111,7 @@ func TestStandalone(t *testing.T) {
 	for path, texts := range map[string][]string{
 		"":                    {"3 errors", hostile + ":7", "spec.imag: unknown field", "7 imag: " + hostile, "Line 2 is not shown", "Pod default/web-n1", "check the image's name"},
 		"pods":                {"web-n1", "ErrImagePull", hostile + ":3"},
-		"pods/default/web-n1": {"Timeline", "Pulling image " + hostile},
+		"pods/default/web-n1": {"Events", "Pulling " + hostile},
 		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks"},
 		"sources":             {"Manifest directory 2 errors", hostile + " 1 error", "line 3 Pod web", "Last valid version", "secret.yaml 1 error"},
 	} {
@@ -146,29 +144,6 @@ func TestRepositoryView(t *testing.T) {
 		"Last contact", "git:db.yaml:7", "git:web.yaml 1 error")
 	if markup := s.markup(t, "sources"); strings.Contains(markup, "<img src=x") {
 		t.Errorf("the page has foreign markup:\n%s", markup)
-	}
-}
-
-func TestTimeline(t *testing.T) {
-	pod := decode[v1.Pod](t, `
-metadata: {creationTimestamp: "2026-01-01T00:00:00Z"}
-status:
-  conditions: [{type: Ready, status: "True", lastTransitionTime: "2026-01-01T00:00:09Z"}]
-  containerStatuses:
-  - name: c
-    restartCount: 1
-    lastState: {terminated: {reason: OOMKilled, exitCode: 137, startedAt: "2026-01-01T00:00:01Z", finishedAt: "2026-01-01T00:00:08Z"}}
-    state: {running: {startedAt: "2026-01-01T00:00:09Z"}}`)
-	event := func(reason string, second int) v1.Event {
-		return v1.Event{Reason: reason, LastTimestamp: metav1.NewTime(pod.CreationTimestamp.Add(time.Duration(second) * time.Second))}
-	}
-	var got []string
-	for _, m := range timeline(pod, []v1.Event{event("Pulling", 0), event("Pulled", 0), event("Started", 1), event("Unhealthy", 5)}) {
-		got = append(got, m.State.Text)
-	}
-	want := []string{"Ready", "Restarted", "Out of memory", "Probe failed", "Started", "Image ready", "Pulling image", "Pod created"}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
