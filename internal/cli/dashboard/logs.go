@@ -36,7 +36,7 @@ const (
 // A logPanel is the log that a page shows.
 type logPanel struct {
 	Title string
-	// Stream is the URL of the log's event stream.
+	// Stream is the URL of the log's event stream. It has a query, to which a search or a download adds a parameter.
 	Stream  string
 	Choices []logChoice
 }
@@ -47,24 +47,12 @@ type logChoice struct {
 	Current bool
 }
 
-// Download returns the URL of the whole log as a file.
-func (l logPanel) Download() string {
-	u, err := url.Parse(l.Stream)
-	if err != nil {
-		return ""
-	}
-	query := u.Query()
-	query.Set("download", "true")
-	u.RawQuery = query.Encode()
-	return u.String()
-}
-
 // podLog returns the log panel of a pod's page. The page's query selects one container or all containers,
 // and the current or the previous run.
 func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	selected := logContainer(pod, rows, p.Param("container"))
 	previous := p.Param("run") == "previous"
-	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected)}
+	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected) + "?"}
 	addChoice := func(text string, current bool, pairs ...string) {
 		l.Choices = append(l.Choices, logChoice{link{text, p.With(pairs...) + "#logs"}, current})
 	}
@@ -89,7 +77,7 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	switch {
 	case previous:
 		l.Title += ", previous run"
-		l.Stream += "?run=previous"
+		l.Stream += "run=previous"
 		addChoice("Previous run", true, "run", "")
 	case restarted:
 		addChoice("Previous run", false, "run", "previous")

@@ -111,7 +111,7 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 		Pods:        c.podTable(ctx, p, paginate(p, "page", pods, shortPage), objects.Owners()),
 		Claims:      c.claimsOf(ctx, p, pods),
 		Events:      paginate(p, "events", c.workloadEvents(ctx, p, objects, w, pods), shortPage),
-		Log:         logPanel{Title: "all pods", Stream: workloadURL(w.Object.Kind, w.Object.Namespace, w.Object.Name) + "/log"},
+		Log:         logPanel{Title: "all pods", Stream: workloadURL(w.Object.Kind, w.Object.Namespace, w.Object.Name) + "/log?"},
 	}
 	if w.Template != nil {
 		d.Containers = slices.Concat(w.Template.Spec.InitContainers, w.Template.Spec.Containers)

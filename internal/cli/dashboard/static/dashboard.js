@@ -91,9 +91,7 @@ function followLog() {
   log?.source.close();
   log = null;
   if (!element) return;
-  const url = new URL(element.dataset.stream, document.baseURI);
-  url.searchParams.set("q", search);
-  const source = new EventSource(url);
+  const source = new EventSource(element.dataset.stream + "&q=" + encodeURIComponent(search));
   log = { element, search, source };
   element.dataset.empty = search ? "Searching…" : "No output yet.";
   element.replaceChildren();
