@@ -198,6 +198,27 @@ func TestPowerCutLosesHalfAnHour(t *testing.T) {
 	})
 }
 
+func TestHistoryIsShownAfterALongPowerCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		r, stop := startPersistent(t, dir)
+		r.serve("1", 100, 59*time.Minute)
+		stop()
+		for _, file := range []string{"usage-recent", "spool/usage-recent"} {
+			if err := os.Remove(filepath.Join(dir, file)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(3 * time.Hour)
+		r, stop = startPersistent(t, dir)
+		defer stop()
+		r.serve("1", 100, 2*time.Minute)
+		if got := summary(r.Workload("ns", web, lasting(24*time.Hour)).CPU); got != "mean 200, peak 200, for 32m0s" {
+			t.Errorf("the day: %s", got)
+		}
+	})
+}
+
 func TestOwnerReferenceIsNoArbitraryKey(t *testing.T) {
 	long := strings.Repeat("a", 1<<16)
 	for name, tc := range map[string]struct {

@@ -60,7 +60,8 @@ func (r *Recorder) scanArchive(q Query, workloads bool) (result scan, until int6
 	result = scan{}
 	err := r.persistence.dir.Scan(start, func(f archive.Frame) {
 		for _, e := range f.Entries {
-			if f.Start < until && isWorkload(e.Key) == workloads {
+			// until is 0 if the archive has no recent frame, as after a long power cut.
+			if (until == 0 || f.Start < until) && isWorkload(e.Key) == workloads {
 				result.add(e, (f.Start-start)/length)
 			}
 		}
