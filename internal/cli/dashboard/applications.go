@@ -25,15 +25,15 @@ type applicationRow struct {
 // applicationRows returns the applications of a standalone node, those with a failure first.
 func applicationRows(status *statusapi.Status, objects *workloads.Objects) []applicationRow {
 	urls := applicationURLs(objects)
-	stopped := sets.New[health.Object]()
-	for _, app := range status.Applications {
-		stopped.Insert(appstatus.StoppedObjects(app)...)
+	existing := sets.New[health.Object]()
+	for _, w := range status.Workloads {
+		existing.Insert(w.Object())
 	}
 	var rows []applicationRow
 	for _, app := range status.Summaries {
 		row := applicationRow{Summary: app, Status: state{applicationLevel(app.RowState()), app.RowState()}}
 		row.IsInternal = len(app.Addresses) > 0 && isInternal(app.Addresses[0], objects.Services) // A summary never mixes both kinds.
-		row.Workloads = slices.DeleteFunc(slices.Clone(app.Workloads), stopped.Has)               // A stopped workload has no page to link to.
+		row.Workloads = filter(app.Workloads, existing.Has)                                       // A stopped workload has no page to link to.
 		for _, address := range app.Addresses {
 			row.Links = append(row.Links, link{Text: address, URL: urls(address)})
 		}

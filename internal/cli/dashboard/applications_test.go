@@ -67,7 +67,8 @@ func TestApplicationFilter(t *testing.T) {
 	rows[150].Addresses = []string{"shop.example"}
 	rows[160].Workloads = []health.Object{health.ParseObject("Deployment default/redis")}
 	api := clustersim.Generate(1, 1)
-	setStatus(api, statusapi.Status{Summaries: rows})
+	redis := control.Workload{Kind: "Deployment", Namespace: "default", Name: "redis"}
+	setStatus(api, statusapi.Status{Summaries: rows, Report: control.Report{Workloads: []control.Workload{redis}}})
 	s := start(t, api)
 
 	for query, want := range map[string]string{

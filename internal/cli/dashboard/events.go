@@ -1,11 +1,12 @@
 package dashboard
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 // A moment is an event, or a mark on a chart.
@@ -22,9 +23,8 @@ func eventMoments(events []v1.Event) []moment {
 	moments := make([]moment, 0, len(events))
 	// The API lists events by name, and a name ends with the time of the event's creation.
 	for _, e := range slices.Backward(events) {
-		m := moment{Time: cmp.Or(e.LastTimestamp.Time, e.EventTime.Time), State: state{neutral, e.Reason}, Detail: e.Message, Count: e.Count}
+		m := moment{Time: diagnosis.LastSeen(&e), State: state{neutral, e.Reason}, Detail: e.Message, Count: e.Count}
 		if e.Series != nil {
-			m.Time = e.Series.LastObservedTime.Time
 			m.Count = e.Series.Count
 		}
 		if e.Type == v1.EventTypeWarning {

@@ -71,9 +71,6 @@ func narrow(status statusapi.Status, namespace string) statusapi.Status {
 	}
 
 	status.Summaries = filter(status.Summaries, func(app appstatus.Summary) bool { return s.apps.Has(app.Name) })
-	for i, app := range status.Summaries {
-		status.Summaries[i].Workloads = filter(app.Workloads, s.hasObject)
-	}
 	status.Sources = slices.Clone(status.Sources)
 	for i := range status.Sources {
 		source := &status.Sources[i]

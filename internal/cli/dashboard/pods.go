@@ -159,14 +159,12 @@ func manifestPlaces(sources []control.Source) map[health.Object]string {
 }
 
 func isReady(pod *v1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady && c.Status == v1.ConditionTrue })
+	return workloads.Condition(pod, v1.PodReady).Status == v1.ConditionTrue
 }
 
 func restarts(pod *v1.Pod) (n int) {
-	for _, statuses := range [][]v1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
-		for i := range statuses {
-			n += int(statuses[i].RestartCount)
-		}
+	for _, s := range workloads.ContainerStatuses(pod) {
+		n += int(s.RestartCount)
 	}
 	return n
 }
