@@ -171,7 +171,7 @@ LAYERS            := unit integration+lifetime guest e2e
 needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool) $(LAST_RELEASE)
 needs-lifetime    := build $(LAST_RELEASE)
 needs-guest       := build images $(NFPM) $(addprefix $(BIN)/tools/,controlplane upstream-kubelet)
-needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(LAST_RELEASE)
+needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager flux traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(LAST_RELEASE)
 
 test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over three hours on two cores (root; LAYERS=, RESUME=1)
 	@./test/runner/run $(LAYERS)
@@ -303,6 +303,16 @@ $(BIN)/tools/cert-manager: test/peers/certmanager/go.mod test/peers/certmanager/
 	@echo "Building cert-manager for the tests (once; about 2 minutes)"
 	@cd test/peers/certmanager && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) . && rm -rf $(abspath $@).chart && \
 	cp -R --no-preserve=mode "$$($(GO) list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)/deploy/charts/cert-manager" $(abspath $@).chart
+
+# A directory with each controller, and with the manifests of its module in NAME.config.
+$(BIN)/tools/flux: test/peers/flux/go.mod test/peers/flux/helm/go.mod
+	@echo "Building Flux's controllers for the tests (once; about 6 minutes on two cores)"
+	@rm -rf $@ $@.new && mkdir -p $@.new
+	@for dir in $(^D); do for module in $$($(GO) list -C $$dir tool); do \
+		program=$(abspath $@).new/$${module##*/} && $(GOBUILD) -C $$dir -ldflags '-s -w' -o $$program $$module && \
+		cp -R --no-preserve=mode "$$($(GO) list -C $$dir -m -f '{{.Dir}}' $$module)/config" $$program.config || exit; \
+	done; done
+	@mv $@.new $@
 
 $(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
