@@ -51,9 +51,7 @@ func newIsolatedHost(t *testing.T) *isolatedHost {
 		t.Cleanup(func() { deleteNetwork(t, name) })
 	}
 	w := &isolatedHost{host: netns("/run/netns/" + host), lan: netns("/run/netns/" + lan)}
-	w.host.run(t, "ip link add eth0 type veth peer name eth0 netns "+lan)
-	w.lan.run(t, "ip address add "+lanAddress+"/24 dev eth0 && ip link set eth0 up")
-	w.host.run(t, "ip address add "+hostAddress+"/24 dev eth0 && ip link set eth0 up && ip route add default via "+lanAddress)
+	w.connect(t)
 
 	// Not in t.TempDir, which only root can read: the DNS server drops its privileges.
 	file, err := os.CreateTemp("", "holdfast-e2e-resolv-") //nolint:usetesting // see above
@@ -68,6 +66,14 @@ func newIsolatedHost(t *testing.T) *isolatedHost {
 	w.lan.serveDNS(t, lanAddress+":53", lanAddress)
 	w.setResolver(t, lanAddress)
 	return w
+}
+
+// connect creates the link between the host and its LAN.
+func (w *isolatedHost) connect(t *testing.T) {
+	t.Helper()
+	w.host.run(t, "ip link add eth0 type veth peer name eth0 netns "+filepath.Base(string(w.lan)))
+	w.lan.run(t, "ip address add "+lanAddress+"/24 dev eth0 && ip link set eth0 up")
+	w.host.run(t, "ip address add "+hostAddress+"/24 dev eth0 && ip link set eth0 up && ip route add default via "+lanAddress)
 }
 
 func (w *isolatedHost) setResolver(t *testing.T, address string) {

@@ -1,4 +1,4 @@
-// Package gitserver serves a repository on loopback with the host's git: over HTTPS with git-http-backend,
+// Package gitserver serves a repository with the host's git: over HTTPS with git-http-backend,
 // and over SSH with git-upload-pack.
 package gitserver
 
@@ -27,6 +27,7 @@ const Token = "glpat-s3cr3t-t0ken"
 type Server struct {
 	t     testing.TB
 	netns string
+	ip    string
 	dir   string
 	Work  string
 
@@ -48,7 +49,7 @@ type Server struct {
 	Downloads atomic.Int64
 }
 
-// Start starts a server with an empty repository. It stops when the test ends.
+// Start starts a server with an empty repository, on loopback. It stops when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	return StartIn(t, "")
@@ -57,8 +58,14 @@ func Start(t testing.TB) *Server {
 // StartIn is like Start, on the loopback of the network namespace at the path netns.
 func StartIn(t testing.TB, netns string) *Server {
 	t.Helper()
+	return StartAt(t, netns, "127.0.0.1")
+}
+
+// StartAt is like StartIn, on any address of the namespace. The HTTPS certificate is valid only for loopback.
+func StartAt(t testing.TB, netns, ip string) *Server {
+	t.Helper()
 	testenv.Need(t, "git")
-	s := &Server{t: t, netns: netns, dir: t.TempDir(), Work: t.TempDir()}
+	s := &Server{t: t, netns: netns, ip: ip, dir: t.TempDir(), Work: t.TempDir()}
 	s.Git("init", "--quiet", "--bare", "--initial-branch=main", s.repository())
 	s.Git("init", "--quiet", "--initial-branch=main")
 	s.Git("remote", "add", "origin", s.repository())
@@ -168,7 +175,7 @@ func (s *Server) startHTTPS() {
 }
 
 func (s *Server) listen() net.Listener {
-	l, err := testenv.ListenIn(s.t.Context(), s.netns)
+	l, err := testenv.ListenAt(s.t.Context(), s.netns, s.ip)
 	s.must(err)
 	return listener{l, s}
 }

@@ -21,7 +21,14 @@ func DialIn(netns string) func(ctx context.Context, network, address string) (ne
 // ListenIn listens on a free TCP port of the loopback of the network namespace at the path netns, or of
 // this process if that is empty.
 func ListenIn(ctx context.Context, netns string) (net.Listener, error) {
-	listen := func() (net.Listener, error) { return new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0") }
+	return ListenAt(ctx, netns, "127.0.0.1")
+}
+
+// ListenAt is like ListenIn, on any address of the namespace.
+func ListenAt(ctx context.Context, netns, ip string) (net.Listener, error) {
+	listen := func() (net.Listener, error) {
+		return new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(ip, "0"))
+	}
 	if netns == "" {
 		return listen()
 	}
