@@ -110,7 +110,7 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		r.Secret = health.Object{Kind: "Secret", Namespace: meta.Namespace, Name: object.Spec.SecretName}
 	}
 
-	c, found := object.condition("Stalled", "True")
+	c, found := object.stalled()
 	r.Stalled = found
 	if !found {
 		c, r.Unready = object.condition("Ready", "False")
@@ -130,6 +130,21 @@ func parse(resource schema.GroupResource, data []byte) (Resource, bool) {
 		r.Since = parseTime(meta.CreationTimestamp)
 	}
 	return r, true
+}
+
+// stalled returns the condition Stalled, if it is true. Its message may say only that the controller has given up,
+// so the message of the condition Ready, which has the last error, is added.
+func (s *stored) stalled() (condition, bool) {
+	c, found := s.condition("Stalled", "True")
+	ready, isUnready := s.condition("Ready", "False")
+	switch {
+	case !isUnready, strings.Contains(c.Message, ready.Message):
+	case strings.Contains(ready.Message, c.Message):
+		c.Message = ready.Message
+	default:
+		c.Message += ": " + ready.Message
+	}
+	return c, found
 }
 
 // pending returns what the object's controller has yet to do, as a condition.

@@ -17,6 +17,9 @@ func TestParse(t *testing.T) {
 		ofChart = `annotations: {meta.helm.sh/release-name: db}`
 		unready = `status: {conditions: [{type: Ready, status: "False", message: "no\nissuer", lastTransitionTime: "2026-01-01T02:00:00Z"}]}`
 	)
+	stalled := func(message, ofReady string) string {
+		return fmt.Sprintf(`status: {conditions: [{type: Stalled, status: "True", message: %q}, {type: Ready, status: "False", message: %q}]}`, message, ofReady)
+	}
 	for name, tc := range map[string]struct{ meta, rest, want string }{
 		"from a file":     {ofFile, unready, "unready since 2: no issuer"},
 		"from a chart":    {ofChart, unready, "unready since 2: no issuer"},
@@ -34,6 +37,9 @@ func TestParse(t *testing.T) {
 		"derived":         {ofFile + ", ownerReferences: [{apiVersion: cert-manager.io/v1, controller: true}]", unready, ""},
 		"of an Ingress":   {ofFile + ", ownerReferences: [{apiVersion: networking.k8s.io/v1, controller: true}]", unready, "unready since 2: no issuer"},
 		"stalled":         {ofFile, `status: {conditions: [{type: Stalled, status: "True", reason: RetriesExceeded}]}`, "stalled since 1: RetriesExceeded"},
+		"gave up":         {ofFile, stalled("2 attempts failed", "invalid port"), "stalled since 1: 2 attempts failed: invalid port"},
+		"the same cause":  {ofFile, stalled("invalid port", "invalid port"), "stalled since 1: invalid port"},
+		"a longer cause":  {ofFile, stalled("invalid port", "cannot apply: invalid port"), "stalled since 1: cannot apply: invalid port"},
 		"unusual types":   {ofFile, "spec: {suspend: never}, " + unready, "unready since 2: no issuer"},
 		"unusual status":  {ofFile, "status: {conditions: {Ready: false}}", ""},
 		"a later renewal": {ofFile, `status: {renewalTime: "2026-01-01T04:00:00Z"}`, "renewal at 4"},
