@@ -189,7 +189,6 @@ func (f *fluxNode) awaitHealthy() {
 	})
 	f.kubectl("wait", "helmreleases", "--all", "-A", "--for=condition=Ready", "--timeout", waitTimeout.String())
 	f.eventually("the node has no error", f.hasNoProblem)
-	f.t.Log(f.report().Warnings)
 }
 
 func (f *fluxNode) testStalled() {
@@ -239,10 +238,18 @@ func (f *fluxNode) testReboot() {
 }
 
 func (f *fluxNode) testRestore() {
-	f.t.Log("a new node is restored from a backup, and follows the repository")
+	f.t.Log("the database is restored while Flux leaves it alone")
 	file := filepath.Join(f.t.TempDir(), "node.tar.zst")
 	f.wantOutput(f.holdfast("backup", "--volumes", file), "home/db")
 	f.query("insert into records values (2) returning n", "2")
+	f.kubectl("-n", "flux-system", "patch", "kustomization/db", "--type", "merge", "--patch", `{"spec": {"suspend": true}}`)
+	f.kubectl("-n", "home", "scale", "deployment/db", "--replicas", "0")
+	f.awaitOutput("kubectl -n home get pods -l app=db", "No resources found")
+	f.holdfast("restore", "--claim", "home/db", "--overwrite", file)
+	f.kubectl("-n", "flux-system", "patch", "kustomization/db", "--type", "merge", "--patch", `{"spec": {"suspend": false}}`)
+	f.query("select max(n) from records", "1")
+
+	f.t.Log("a new node is restored from the backup, and follows the repository")
 	restore := []string{"restore", file}
 	if key, err := os.ReadFile(filepath.Join(f.root, "encryption.key")); err == nil {
 		saved := filepath.Join(f.t.TempDir(), "encryption.key")
