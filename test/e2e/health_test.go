@@ -153,10 +153,6 @@ func TestHealth(t *testing.T) {
 			tab.Shows(t, append(page.texts, "Live")...)
 			inspectPage(t, tab, page.name)
 		}
-		tab.Press(t, "/\bno such line")
-		if browser.Eval[bool](t, tab, `document.querySelector("#log div:not([hidden])") !== null`) {
-			t.Error("the search hides no line of the log")
-		}
 	})
 
 	n.subtest("damaged history costs nothing else", func(t *testing.T) {

@@ -84,10 +84,21 @@ func (b *Tab) Emulate(t testing.TB, width int64, dark bool) {
 	}
 }
 
-// Open loads a URL.
+// Open loads a URL, with its scripts and style sheets. It retries, because Chromium aborts its requests whenever
+// the host's network changes, as it does at the start of each pod.
 func (b *Tab) Open(t testing.TB, url string) {
 	t.Helper()
-	b.do(t, chromedp.Navigate(url))
+	testkit.Eventually(t, "the browser loads "+url, func() error {
+		if err := chromedp.Do(b.ctx, chromedp.Navigate(url)); err != nil {
+			return err
+		}
+		failed := Eval[[]string](t, b, `performance.getEntriesByType("resource")
+			.filter((r) => /\.(css|js)$/.test(r.name) && r.responseStatus === 0).map((r) => r.name)`)
+		if len(failed) > 0 {
+			return fmt.Errorf("no response for %q", failed)
+		}
+		return nil
+	})
 }
 
 // Press sends key presses to the focused element.

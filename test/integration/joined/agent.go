@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/signal"
 	"syscall"
@@ -42,6 +43,8 @@ type Options struct {
 	ReservedCPUs string
 	// Configuration is YAML whose fields replace those of the agent's KubeletConfiguration.
 	Configuration string
+	// AllowFrom lists the networks that may reach the node and its pods, such as the pods of another node.
+	AllowFrom []netip.Prefix
 	// Env is added to the agent's environment: NAME=value.
 	Env []string
 }
@@ -114,6 +117,7 @@ func startRuntime(ctx context.Context, cfg agentConfig, in *instance.Instance) e
 func newHost(cfg agentConfig, in *instance.Instance, log *slog.Logger) *runtimehost.Host {
 	hostCfg := hostConfig(in, log.With("component", "runtime"))
 	hostCfg.RuntimeDir = cfg.RuntimeDir
+	hostCfg.Access.Allowed = cfg.Options.AllowFrom
 	return runtimehost.New(hostCfg)
 }
 
