@@ -21,8 +21,6 @@ const Path = "/holdfast/status"
 // Status is the response at Path: the report that "holdfast status" prints, and what the dashboard shows in addition.
 type Status struct {
 	control.Report
-	// Errors has the report's Problems under the key that scripts read at Path.
-	Errors    []health.Problem    `json:"problems"`
 	Summaries []appstatus.Summary `json:"summaries,omitempty"`
 	Disks     []lifecycle.Status  `json:"disks"`
 }
@@ -48,7 +46,7 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 	}
 	r.Problems = withLines(r.Problems)
 	r.Warnings = withLines(r.Warnings)
-	return Status{Report: r, Errors: r.Problems, Summaries: appstatus.Summarize(&r), Disks: disks}
+	return Status{Report: r, Summaries: appstatus.Summarize(&r), Disks: disks}
 }
 
 // Handler serves the Status that get returns, and passes the requests of commands to a [control.RemoteHandler].
