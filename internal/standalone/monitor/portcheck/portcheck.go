@@ -214,11 +214,11 @@ func podTarget(pod *v1.Pod, ip string, port uint16) (target, bool) {
 
 // readySince returns when a pod last became ready or started a container, or zero if it is not ready.
 func readySince(pod *v1.Pod) time.Time {
-	i := slices.IndexFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.PodReady })
-	if i < 0 || pod.Status.Conditions[i].Status != v1.ConditionTrue {
+	ready := workloads.Condition(pod, v1.PodReady)
+	if ready.Status != v1.ConditionTrue {
 		return time.Time{}
 	}
-	since := pod.Status.Conditions[i].LastTransitionTime.Time
+	since := ready.LastTransitionTime.Time
 	for _, s := range pod.Status.ContainerStatuses {
 		if running := s.State.Running; running != nil && running.StartedAt.After(since) {
 			since = running.StartedAt.Time
