@@ -34,7 +34,8 @@ func pullLease(image string, at time.Time) (id string, expires time.Time) {
 // A contentStore is a client of containerd's leases and content in the CRI namespace.
 type contentStore struct{ conn grpc.ClientConnInterface }
 
-func (s contentStore) leases() leasesapi.LeasesClient    { return leasesapi.NewLeasesClient(s.conn) }
+func (s contentStore) leases() leasesapi.LeasesClient { return leasesapi.NewLeasesClient(s.conn) }
+
 func (s contentStore) content() contentapi.ContentClient { return contentapi.NewContentClient(s.conn) }
 
 // createLease creates a lease unless it exists.

@@ -99,7 +99,7 @@ func TestDashboardAgreesWithStatus(t *testing.T) {
 		inspectPage(t, tab, "no-match")
 	})
 
-	n.subtest("a log continues after a restart", func(t *testing.T) {
+	n.subtest("a log continues after a restart", func(*testing.T) {
 		open(dashboard.URL + "workloads/default/deployment/talk")
 		awaitLog("line 400.", 2)
 		n.holdfast("restart")

@@ -33,7 +33,7 @@ func (s site) wantMarks(t *testing.T, path string, want ...string) {
 
 func TestChartsMarkEachShortageOnce(t *testing.T) {
 	t.Parallel()
-	ago := func(minutes time.Duration) time.Time { return time.Now().Add(-minutes * time.Minute) }
+	ago := func(minutes int) time.Time { return time.Now().Add(time.Duration(-minutes) * time.Minute) }
 	app := health.ParseObject("StatefulSet team-000/app-00000")
 	exits := func(endedBy, message string, runs ...control.Run) control.PastProblem {
 		p := health.Problem{Code: health.ContainerCrashed, Severity: health.Warning, Object: app, Message: message, Since: runs[0].Ended}
