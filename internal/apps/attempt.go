@@ -50,6 +50,7 @@ func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	}
 	r.Works = a.Works()
 	r.Others = c.others(a, p)
+	r.History.Neighbors = slices.Concat(c.input.staticPods, c.objectsOfOthers(a))
 	for _, other := range c.sorted() {
 		switch {
 		case other == a:

@@ -25,7 +25,7 @@ import (
 // PlanMove returns the copies that the pending edit needs. It runs the edit's other checks and pulls its images, so
 // that the application is not stopped for a copy that would release nothing.
 func (c *Controller) PlanMove(ctx context.Context, name string) ([]control.Move, error) {
-	if err := c.cfg.Rescan(ctx); err != nil {
+	if err := c.awaitFiles(ctx, name); err != nil {
 		return nil, err
 	}
 	var p plan

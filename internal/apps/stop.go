@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -121,7 +122,11 @@ func (c *Controller) finishStop(a *application, only manifest.Key, found datasta
 		next = reviving
 	}
 
+	isFirstStop := a.Mode != revision.Stopped && len(a.StoppedWorkloads) == 0
 	return c.enter(a, next, func(r *revision.Record) {
+		if isFirstStop {
+			r.StoppedAt = time.Now()
+		}
 		if !isWhole {
 			r.StoppedWorkloads = append(without(r.StoppedWorkloads, only), only)
 			r.DownWorkloads = without(r.DownWorkloads, only)

@@ -87,10 +87,36 @@ func (c *Controller) StartAfterRestore(ctx context.Context, name string) error {
 
 var errNoSource = errors.New(`its files are invalid, missing or still being written; see "holdfast status"`)
 
+// settleTimeout bounds the wait for files that are still being written.
+const settleTimeout = 30 * time.Second
+
+// awaitFiles returns once the node has read the files of an application, which a script may have just edited.
+func (c *Controller) awaitFiles(ctx context.Context, name string) error {
+	if err := c.cfg.Rescan(ctx); err != nil {
+		return err
+	}
+	timeout := time.After(settleTimeout)
+	for {
+		next := c.NextReport()
+		var isSettling bool
+		err := c.read(ctx, name, func(a *application) { isSettling = a.source != nil && a.source.Settling })
+		if err != nil || !isSettling {
+			return err
+		}
+		select {
+		case <-next:
+		case <-timeout:
+			return nil // The caller reports the state of the files.
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
 // StartWithoutData is Start for an owner who gives data up. The workloads start although their data is gone, and
 // the pending edit is applied although it starts them on empty volumes. All other checks still apply.
 func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
-	if err := c.cfg.Rescan(ctx); err != nil {
+	if err := c.awaitFiles(ctx, name); err != nil {
 		return err
 	}
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {

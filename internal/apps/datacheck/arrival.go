@@ -37,9 +37,24 @@ func (e change) isConfirmed(c container) bool {
 }
 
 // isCopiedByHand reports whether the files in an awaited volume count as the data of a loss. They do not after an
-// unfinished "holdfast start --move-data", whose destination may still have an outdated copy.
+// unfinished "holdfast start --move-data", whose destination may still have an outdated copy. Neither does the
+// outdated copy of an earlier move, if nobody has touched it: the owner has then stopped for another reason.
 func (s *volumeView) isCopiedByHand(ctx context.Context, e change, l loss) bool {
-	return s.isVacated(ctx, e, l) || (e.isConfirmed(l.from) && !e.Moves.Has(l.target()))
+	switch target := l.target(); {
+	case s.isVacated(ctx, e, l):
+		return true
+	case !e.isConfirmed(l.from), e.Moves.Has(target):
+		return false
+	case e.Table[target].HasCopy, e.wasMovedFrom(target):
+		return s.wasTouched(ctx, target, e.StoppedAt)
+	default:
+		return true
+	}
+}
+
+// wasMovedFrom reports whether a recent edit has moved the data out of a volume.
+func (e change) wasMovedFrom(l poddata.Location) bool {
+	return slices.ContainsFunc(e.LeftBehind, func(left LeftBehind) bool { return left.Moved && left.Data == l })
 }
 
 // An arrival is what the node knows of the data of a move that is not held. It has the fields of [LeftBehind].
@@ -77,7 +92,7 @@ func (s *volumeView) arrivalOf(ctx context.Context, e change, m move, old conten
 	if len(lacked) > 0 && (a.isMoved || old.isEmpty()) {
 		a.lacks = lacked[0]
 	}
-	// An outdated copy looks the same whether the owner has updated it, or has stopped the application for another reason.
+	// The node cannot tell whether the owner has updated all of an outdated copy.
 	isComplete := a.isMoved && e.isConfirmed(l.from) && !e.Table[l.target()].HasCopy
 	a.isQuiet = a.lacks == "" && (old == emptyDir || isComplete)
 	return a

@@ -28,6 +28,7 @@
 //	datacheck.go    which moves are certain losses
 //	moveplan.go     what "holdfast start --move-data" copies, and the remedy of a loss
 //	arrival.go      whether the data has reached its new volume; names.go: which names a copy by hand lacks
+//	touched.go      whether the owner has written to an outdated copy
 //	leftbehind.go   what to warn of, and until when
 //	stopped.go      whether a stopped workload still has its data; volatile.go: which data a reboot erases
 //
@@ -40,6 +41,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -83,6 +85,10 @@ type History struct {
 	// StartedByOwner is set from the owner's start of a stopped application until it runs. That start says that a copy
 	// by hand is complete.
 	StartedByOwner bool
+	// StoppedAt is when the owner last stopped the application.
+	StoppedAt time.Time
+	// Neighbors are the applied objects of all other applications, and the static pods.
+	Neighbors []manifest.Document
 
 	// Restores is set for a rollback, or for an edit that returns to a good revision, as "git revert" does. The program
 	// has worked on those volumes, so an empty one holds the edit only if it is awaited or its data has been moved away.
@@ -310,7 +316,6 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 	}
 
 	isAwaited := s.isAwaited(e, l.target())
-	wasMoved := slices.ContainsFunc(e.LeftBehind, func(left LeftBehind) bool { return left.Moved && left.Data == l.target() })
 	switch {
 	case !isDataVolume(now):
 		return isDeclared && !e.Restores
@@ -320,7 +325,7 @@ func (s *volumeView) startsWithout(ctx context.Context, e change, l loss, isDecl
 		return false
 	case isAwaited && !s.isCopiedByHand(ctx, e, l):
 		return true
-	case e.Restores && !isAwaited && !wasMoved:
+	case e.Restores && !isAwaited && !e.wasMovedFrom(l.target()):
 		return s.inspectMount(ctx, now) == absent
 	default:
 		return s.inspectMount(ctx, now).isEmpty()

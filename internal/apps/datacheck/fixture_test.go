@@ -146,6 +146,7 @@ func (n *dataNode) shell(script string) {
 func (n *dataNode) check(history History, after string) Result {
 	n.t.Helper()
 	history.Application = "shop"
+	history.Neighbors = n.others
 	found, err := n.checker.Check(n.t.Context(), rollout.Edit{Before: n.applied, After: n.parse(after), Others: n.others}, history)
 	testkit.Must(n.t, err)
 	return found

@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,10 @@ func (s *volumeView) planMoves(ctx context.Context, e change, losses []loss, swi
 		case m.Done, s.inspect(ctx, m.To).isEmpty():
 		case m.Replace:
 			p.outdated = append(p.outdated, string(m.To))
-		case !s.dirs.Resolve(m.To).Contains(s.dirs.Resolve(m.From)): // which may be all that it contains
+		case s.dirs.Resolve(m.To).Contains(s.dirs.Resolve(m.From)): // which may be all that it contains
+		case s.isInUse(e, m.To, m.From):
+			p.Err = cmp.Or(p.Err, fmt.Errorf("another workload uses the files in %s, so they must stay", m.To))
+		default:
 			p.occupied = append(p.occupied, string(m.To))
 		}
 	}
@@ -147,7 +151,7 @@ func (s *volumeView) otherWriters(e change, l loss) (names []string) {
 	writesEither := func(m poddata.Mount) bool {
 		return m.WritesData() && (s.dirs.Overlap(m.Location, l.source()) || s.dirs.Overlap(m.Location, l.target()))
 	}
-	for _, d := range e.Others {
+	for _, d := range e.Neighbors {
 		mayRun := d.Key.Kind == "Pod" || e.snapshot.MayWrite(d.Key)
 		if mayRun && slices.ContainsFunc(rollout.MountsOf(d), writesEither) {
 			names = append(names, d.Key.String())
@@ -160,7 +164,7 @@ func (s *volumeView) otherWriters(e change, l loss) (names []string) {
 // except does not count.
 func (s *volumeView) isInUse(e change, volume, except poddata.Location) bool {
 	volume, except = s.dirs.Resolve(volume), s.dirs.Resolve(except)
-	return slices.ContainsFunc(rollout.MountsOf(slices.Concat(e.Before, e.Others)...), func(m poddata.Mount) bool {
+	return slices.ContainsFunc(rollout.MountsOf(slices.Concat(e.Before, e.Neighbors)...), func(m poddata.Mount) bool {
 		mounted := s.dirs.Resolve(m.Location)
 		return m.Location != "" && volume.Contains(mounted) && (!volume.Contains(except) || !except.Contains(mounted))
 	})
@@ -173,18 +177,19 @@ func MoveCommand(application string) shellword.Line {
 
 // remedy continues the remedy of a loss with the way to move the data, if there is one.
 func (p MovePlan) remedy(application string) shellword.Remedy {
+	var stopFirst shellword.Remedy
+	if len(p.writers) > 0 {
+		stopFirst = shellword.Remedyf("first stop %s, which can write it too, and ", strings.Join(p.writers, " and "))
+	}
 	byHand := shellword.Remedyf("between %q and %q", shellword.Command("holdfast stop", application), shellword.Command("holdfast start", application))
 	switch {
 	case errors.Is(p.Err, errNoCopy):
 		return ""
 	case p.Err != nil:
-		return shellword.Remedyf("; or copy all of the data yourself %s, because %s", byHand, p.Err.Error())
+		return shellword.Remedyf("; or %scopy all of the data yourself %s, because %s", stopFirst, byHand, p.Err.Error())
 	}
 
-	remedy := shellword.Remedyf("; or, to move the data, ")
-	if len(p.writers) > 0 {
-		remedy += shellword.Remedyf("first stop %s, which can write it too, and ", strings.Join(p.writers, " and "))
-	}
+	remedy := shellword.Remedyf("; or, to move the data, %s", stopFirst)
 	if len(p.occupied) > 0 {
 		return remedy + shellword.Remedyf("take the present files out of %s and run %q, or finish your own copy %s",
 			strings.Join(p.occupied, " and "), MoveCommand(application), byHand)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/client-go/kubernetes/fake"
@@ -104,7 +105,7 @@ func TestMovePlan(t *testing.T) {
 
 // TestMoveOfSharedData returns to an outdated copy while another application mounts the old or the new volume.
 func TestMoveOfSharedData(t *testing.T) {
-	const stopIt, keepFiles, replace = "first stop Deployment default/other", "take the present files out", `data, run "holdfast start shop --move-data", which puts`
+	const stopIt, keepFiles, replace = "first stop Deployment default/other", "so they must stay", `data, run "holdfast start shop --move-data", which puts`
 	for name, tc := range map[string]struct {
 		mount     string
 		isStopped bool
@@ -132,7 +133,7 @@ func TestMoveOfSharedData(t *testing.T) {
 			if got := string(found.Problems[0].Hint); !strings.Contains(got, tc.want) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
-			if err := found.Move.Check(); (err != nil) != (tc.want == stopIt) {
+			if err := found.Move.Check(); (err == nil) != (tc.want == replace) {
 				t.Errorf("got the command's result %v", err)
 			}
 			if got := found.Move.Moves[0].Replace; got == strings.HasPrefix(tc.mount, "host:new") {
@@ -177,5 +178,26 @@ func TestEndOfAHold(t *testing.T) {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
+	}
+}
+
+// TestStartKeepsAnUntouchedCopyHeld undoes a move, and then stops and starts the application.
+func TestStartKeepsAnUntouchedCopyHeld(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	n.shell("cp -a old new")
+	target := poddata.HostPath(n.host + "/new")
+	outdated := History{Awaited: []poddata.Location{target}, StartedByOwner: true}
+	byCommand, byHand := outdated, outdated
+	byCommand.Table = datastate.Table{}.NoteCopies(target)
+	byHand.LeftBehind = []LeftBehind{{Workload: n.applied[0].Key, Path: "/data", Data: target, Moved: true}}
+
+	for name, h := range map[string]History{"after the command": byCommand, "after a copy by hand": byHand} {
+		for stoppedIn, wantHeld := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
+			h.StoppedAt = time.Now().Add(stoppedIn)
+			found := n.check(h, runs("app", "app", "/data=host:new"))
+			if isHeld := len(found.Problems) > 0; isHeld != wantHeld {
+				t.Errorf("%s, with the stop %v after the copy: got %q", name, stoppedIn, n.outcome(found))
+			}
+		}
 	}
 }

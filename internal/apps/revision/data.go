@@ -17,6 +17,7 @@ func (r *Record) DataHistory(application string) datacheck.History {
 	h := datacheck.History{Application: application, Table: r.Data, Awaited: r.Awaited(), Down: r.DownWorkloads, HasFailed: r.Phase == Failed}
 	h.Moves = r.Moves
 	h.StartedByOwner = r.StartedByOwner
+	h.StoppedAt = r.StoppedAt
 	h.NeverWorked = h.HasFailed && r.Fallback == nil
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind

@@ -119,6 +119,8 @@ type Record struct {
 
 	// Data has the state of the application's claims and directories. The [Store] saves it as [datastate.Stored].
 	Data datastate.Table `json:"-"`
+	// StoppedAt is when the owner last stopped the application, or the first of its workloads.
+	StoppedAt time.Time `json:"stoppedAt,omitzero"`
 	// StoppedBoot is the host's boot ID at the last stop. After a reboot, the directories in /tmp and /var/tmp no longer count.
 	StoppedBoot string `json:"stoppedBoot,omitempty"`
 	// DownWorkloads are the workloads that may have had data at "holdfast down". They still exist in the API, unlike
