@@ -314,7 +314,7 @@ func testLostDirectory(n *node) {
 
 	// A volume that is a single file cannot be backed up, which the status must say.
 	n.mustShell("mv " + dir + " " + dir + ".lost; echo file >" + dir)
-	n.holdfast("backup", "--now")
+	n.fails("holdfast backup --now", "it lacks default/static")
 	n.wantBackupProblems(health.BackupIncomplete)
 
 	n.mustShell("rm " + dir + "; mkdir " + dir)
