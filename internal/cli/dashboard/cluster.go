@@ -142,7 +142,7 @@ func retainAnnotations(meta *metav1.ObjectMeta, keys ...string) {
 func trimPodSpec(spec *v1.PodSpec) {
 	for _, containers := range [][]v1.Container{spec.InitContainers, spec.Containers} {
 		for i, c := range containers {
-			containers[i] = v1.Container{Name: c.Name, Image: c.Image, RestartPolicy: c.RestartPolicy}
+			containers[i] = v1.Container{Name: c.Name, Image: c.Image, RestartPolicy: c.RestartPolicy, Resources: v1.ResourceRequirements{Limits: c.Resources.Limits}}
 			if c.ReadinessProbe != nil {
 				containers[i].ReadinessProbe = &v1.Probe{} // The rules need only to know that there is a probe.
 			}
@@ -156,7 +156,7 @@ func trimPodSpec(spec *v1.PodSpec) {
 		return v.PersistentVolumeClaim == nil && v.Ephemeral == nil && v.EmptyDir == nil
 	})
 	*spec = v1.PodSpec{
-		NodeName: spec.NodeName, SchedulerName: spec.SchedulerName, RestartPolicy: spec.RestartPolicy,
+		NodeName: spec.NodeName, SchedulerName: spec.SchedulerName, RestartPolicy: spec.RestartPolicy, Resources: spec.Resources,
 		InitContainers: spec.InitContainers, Containers: spec.Containers, Volumes: append([]v1.Volume(nil), volumes...),
 	}
 }

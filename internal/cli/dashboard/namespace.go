@@ -17,26 +17,45 @@ import (
 type scope struct {
 	namespace   string
 	files, apps sets.Set[string]
+	// charts are the HelmCharts of those applications, which may be in any namespace.
+	charts sets.Set[health.Object]
 }
 
 func newScope(r *control.Report, namespace string) scope {
-	s := scope{namespace, sets.New[string](), sets.New[string]()}
+	s := scope{namespace, sets.New[string](), sets.New[string](), sets.New[health.Object]()}
 	for _, source := range r.Sources {
 		for _, o := range filter(source.Objects, s.hasSourceObject) {
 			file, _ := splitPlace(o.Place)
 			s.files.Insert(file)
 		}
 	}
+	filesOfApps := sets.New[string]()
 	for _, app := range r.Applications {
 		if s.files.HasAny(app.Files...) || slices.ContainsFunc(appstatus.Objects(app), s.hasObject) {
 			s.apps.Insert(app.Name)
+			filesOfApps.Insert(app.Files...)
+		}
+	}
+	for _, source := range r.Sources {
+		for _, o := range source.Objects {
+			if file, _ := splitPlace(o.Place); o.Kind == "HelmChart" && filesOfApps.Has(file) {
+				s.charts.Insert(objectOf(o))
+				s.files.Insert(file)
+			}
 		}
 	}
 	return s
 }
 
-func (s scope) hasObject(o health.Object) bool              { return o.Namespace == s.namespace }
-func (s scope) hasSourceObject(o control.SourceObject) bool { return o.Namespace == s.namespace }
+func (s scope) hasObject(o health.Object) bool {
+	return o.Namespace == s.namespace || s.charts.Has(o)
+}
+
+func (s scope) hasSourceObject(o control.SourceObject) bool { return s.hasObject(objectOf(o)) }
+
+func objectOf(o control.SourceObject) health.Object {
+	return health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
+}
 
 // hasClaim accepts a name of the form NAMESPACE/NAME.
 func (s scope) hasClaim(name string) bool { return strings.HasPrefix(name, s.namespace+"/") }

@@ -25,6 +25,9 @@ func TestNamespaceShowsNothingOfOthers(t *testing.T) {
 		web := health.Object{Kind: "Deployment", Namespace: ns, Name: ns + "-web"}
 		invalid := health.Problem{File: ns + ".yaml", Line: 3, Text: "line of " + ns}
 		dir.Objects = append(dir.Objects, control.SourceObject{Kind: web.Kind, Namespace: ns, Name: web.Name, Place: ns + ".yaml:1"})
+		chart := health.Object{Kind: "HelmChart", Namespace: "default", Name: ns + "-db"}
+		dir.Objects = append(dir.Objects, control.SourceObject{Kind: chart.Kind, Namespace: chart.Namespace, Name: chart.Name, Place: ns + ".yaml:9"})
+		status.Problems = append(status.Problems, health.Problem{Object: chart, Message: "the chart of " + ns + " is held"})
 		dir.Problems = append(dir.Problems, invalid)
 		status.Problems = append(status.Problems, invalid, health.Problem{Object: web}, health.Problem{Object: control.ApplicationObject(ns)})
 		status.Past = append(status.Past, control.PastProblem{Problem: health.Problem{File: ns + ".yaml", Message: "history of " + ns}})
@@ -45,7 +48,7 @@ func TestNamespaceShowsNothingOfOthers(t *testing.T) {
 
 	s := startIn(t, api, "shop")
 	for path, texts := range map[string][]string{
-		"":        {"3 errors and 1 warning", "line of shop", "the clock is wrong", "shop Held", "shop:2", "shop-web", "shop-port", "history of shop"},
+		"":        {"4 errors and 1 warning", "the chart of shop is held", "line of shop", "the clock is wrong", "shop Held", "shop:2", "shop-web", "shop-port", "history of shop"},
 		"storage": {"shop/data", "pv-of-shop", "/mnt/shop"},
 		"sources": {"shop.yaml 1 error", "line of shop", "commit rejected", "the dashboard of all namespaces shows the cause"},
 	} {

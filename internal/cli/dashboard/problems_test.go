@@ -190,3 +190,15 @@ func TestOutgrownVolumeHasNoForecast(t *testing.T) {
 		t.Errorf("full in %q", got)
 	}
 }
+
+// Without its limits, the rules would blame the host for a container's OOM kill.
+func TestTrimmedPodKeepsItsLimits(t *testing.T) {
+	pod := decode[v1.Pod](t, `spec:
+  resources: {limits: {memory: 64Mi}}
+  containers: [{name: c, command: [secret], resources: {limits: {memory: 32Mi}}}]`)
+	trimPodSpec(&pod.Spec)
+	c := pod.Spec.Containers[0]
+	if pod.Spec.Resources == nil || c.Resources.Limits.Memory().String() != "32Mi" || c.Command != nil {
+		t.Errorf("got %+v, want both limits and no command", pod.Spec)
+	}
+}
