@@ -183,7 +183,8 @@ func (s *Session) locatePath(v *Volume) (place, error) {
 	}
 	info, err := os.Stat(found.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return found, fmt.Errorf("%w: %s does not exist: mount its disk, or restore or import its data", errLost, path)
+		return found, fmt.Errorf("%w: %s does not exist: mount its disk, or restore or import its data; if no pod has used it yet, create that directory",
+			errLost, path)
 	}
 	if err == nil && !info.IsDir() {
 		return found, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
