@@ -220,27 +220,28 @@ func TestOutdatedCopyStaysHeld(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t)
 	workload := func(name, sub string) string {
-		return demoWorkload("Deployment", name, "", demoImage, "serve", mountsData, hostData(dir+sub))
+		return annotated(demoWorkload("Deployment", name, "", demoImage, "serve", mountsData, hostData(dir+sub)),
+			`holdfast.dev/wait: "false", holdfast.dev/shares-data: "true"`)
 	}
 	testkit.WriteFile(t, dir+"/old/note", "precious")
-	n.write("db.yaml", atOnce(workload("db", "/old")))
+	n.write("db.yaml", workload("db", "/old"))
 	n.waitForApp("db")
 
 	t.Log("a script moves the data right after its edit")
-	n.write("db.yaml", atOnce(workload("db", "/new")))
+	n.write("db.yaml", workload("db", "/new"))
 	n.holdfast("start", "db", "--move-data")
 	n.waitForApp("db", dir+"/new")
 	n.demo("deployment/db", "write", "/data/later", "newer")
 
 	t.Log("a stop and a start without a copy release nothing")
-	n.write("db.yaml", atOnce(workload("db", "/old")))
+	n.write("db.yaml", workload("db", "/old"))
 	n.awaitState("db", "Held", "outdated copy")
 	n.mustShell("holdfast stop db\nholdfast start db || true")
 	n.awaitOutput("kubectl exec deployment/db -- /demo cat /data/later", "newer")
 	n.awaitState("db", "Held", "outdated copy")
 
 	t.Log("the files of another application are not replaced")
-	n.write("other.yaml", atOnce(workload("other", "/old")))
+	n.write("other.yaml", workload("other", "/old"))
 	n.waitForApp("other")
 	n.fails("holdfast start db --move-data", "application db is unchanged: another workload uses the files")
 }

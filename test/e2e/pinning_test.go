@@ -53,7 +53,7 @@ func newPinnedNode(t *testing.T) *pinnedNode {
 		}
 	}))
 	t.Cleanup(server.Close)
-	n.mirror = fmt.Sprintf("images: {disableFallback: true, mirrors: [{registry: '*', endpoints: [{url: %q}]}]}\n", server.URL)
+	n.mirror = fmt.Sprintf("images: {disableFallback: true, forwardCredentials: true, mirrors: [{registry: '*', endpoints: [{url: %q}]}]}\n", server.URL)
 	return n
 }
 
