@@ -26,6 +26,15 @@ func TestChartFiles(t *testing.T) {
 	n.subtest("a range", func(t *testing.T) { testChartRange(t, n, served) })
 	n.subtest("a remote schema", func(t *testing.T) { testRemoteSchema(t, n) })
 	n.subtest("a restart during a hook", func(t *testing.T) { testRestartDuringInstallation(t, n) })
+	n.subtest("a template of its own namespace", func(t *testing.T) {
+		writeTree(t, filepath.Join(n.root, "manifests"), map[string]string{
+			"charts/own/Chart.yaml":         "{apiVersion: v2, name: own, version: 1.0.0}",
+			"charts/own/templates/own.yaml": "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: {{ .Release.Namespace }}\n  labels: {from: chart}\n",
+			"own.yaml":                      helmChartFile("own", "chart: ./charts/own, targetNamespace: own, createNamespace: true"),
+		})
+		n.awaitOutput("kubectl get namespace own --show-labels", "from=chart")
+		n.awaitState("own", "Good", "")
+	})
 	n.subtest("a HelmRelease", func(*testing.T) {
 		n.write("flux.yaml", "{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: flux}}")
 		n.awaitOutput("status -o json", "install Flux with its controllers", "by a HelmChart")

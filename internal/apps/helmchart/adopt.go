@@ -99,9 +99,11 @@ func (o *operation) adopt(ctx context.Context, object health.Object) (bool, erro
 	isDefined := slices.ContainsFunc(o.desired.Load().docs, func(d manifest.Document) bool { return rollout.ObjectOf(d.Key) == object })
 	owner := ownerOf(obj, isDefined, hasOtherRelease)
 	isOrphanOfRelease := owner == "" && release.Name != ""
+	// Helm creates the namespace for the release's record, before it applies the chart's own definition of it.
+	isOwnNamespace := owner == "" && o.chart.spec.CreateNamespace && object == health.Object{Kind: "Namespace", Name: o.release.Namespace}
 	switch {
-	case object.Kind != claimKind && !isOrphanOfRelease:
-		// An object other than a claim is adopted only if a removed release has left it.
+	case object.Kind != claimKind && !isOrphanOfRelease && !isOwnNamespace:
+		// Any other object is adopted only if a removed release has left it.
 		return false, nil
 	case owner != "":
 		return false, &fieldError{
