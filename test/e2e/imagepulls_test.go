@@ -50,6 +50,7 @@ providers:
 	config := write("node.yaml", fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
 kind: NodeConfiguration
 images:
+  forwardCredentials: true
   mirrors:
   - registry: private.example
     endpoints: [{url: "https://%s", caFile: %s}]

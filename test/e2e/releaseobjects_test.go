@@ -125,6 +125,7 @@ func TestReleaseOwnsItsObjects(t *testing.T) {
 		}
 	})
 	n.subtest("a deleted claim is reported", func(*testing.T) {
+		n.demo("deployment/db", "write", "/data/note", "precious") // An empty volume does not go to the trash.
 		n.kubectl("scale", "deployment", "db", "--replicas=0")
 		n.kubectl("delete", "pvc", "db")
 		n.waitForFileProblem(health.HelmObjectMissing, "db.yaml", "PersistentVolumeClaim default/db", "backup")
