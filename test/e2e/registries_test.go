@@ -105,6 +105,7 @@ func TestRegistries(t *testing.T) {
 	images := fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
 kind: NodeConfiguration
 images:
+  forwardCredentials: true
   mirrors:
   - registry: registry.example
     endpoints: [{url: "https://%s", caFile: %s}]
