@@ -132,7 +132,7 @@ var accepted = []acceptedDifference{
 	},
 	{
 		reason: "upstream keeps one container's limit from a pod's first status, although another container and the cgroup have none",
-		line:   re(`^status\.resources\.limits\.(cpu|memory): Holdfast has <nil>, upstream (500m|64Mi|100M)$`), story: re(`name: (aux|side|init|late|setup)`),
+		line:   re(`^status\.resources\.limits\.(cpu|memory): Holdfast has <nil>, upstream ([57]00m|(64|96)Mi|100M)$`), story: re(`name: (aux|side|init|late|setup)`),
 	},
 	{
 		reason: "upstream can remove the containers of a pod that ends or restarts before it has reported their exits",
@@ -177,6 +177,16 @@ var accepted = []acceptedDifference{
 		onlyIf: func(ours facts, container string) bool {
 			return ours["status.containerStatuses["+container+"].restartCount"] == 1.0
 		},
+	},
+	{
+		reason: "upstream can collect the last run of a deleted pod, and then reports the run before it as the last",
+		line:   re(`^status\.containerStatuses\[main\]\.state\.terminated\.exitCode: Holdfast has (\d+), upstream 1$`),
+		story:  re(`(?s)step: exit main with 1.*step: delete`),
+		onlyIf: func(ours facts, code string) bool {
+			journal, _ := ours["journal[main]"].(string)
+			return strings.HasSuffix(journal, "exit "+code+"; ")
+		},
+		implies: `^status\.(phase|conditions\[\w+\]\.reason|containerStatuses\[main\]\.(state|lastState)\.terminated\.(exitCode|reason|message)):`,
 	},
 	{
 		reason: "upstream forgets the last run of an init container with its sandbox",
