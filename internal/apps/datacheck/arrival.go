@@ -38,7 +38,7 @@ func (e change) isConfirmed(c container) bool {
 
 // isCopiedByHand reports whether the files in an awaited volume count as the data of a loss. They do not after an
 // unfinished "holdfast start --move-data", whose destination may still have an outdated copy. Neither does the
-// outdated copy of an earlier move, if nobody has touched it: the owner has then stopped for another reason.
+// outdated copy of an earlier move, unless it has changed since the stop: the owner may have stopped for another reason.
 func (s *volumeView) isCopiedByHand(ctx context.Context, e change, l loss) bool {
 	switch target := l.target(); {
 	case s.isVacated(ctx, e, l):

@@ -179,18 +179,25 @@ func TestRunsOfACronJobAreOneWorkload(t *testing.T) {
 	}
 }
 
+// cutPowerAfterAnHour returns the directory of a recorder that has lost what only a clean stop saves.
+func cutPowerAfterAnHour(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	r, stop := startPersistent(t, dir)
+	r.serve("1", 100, 59*time.Minute)
+	stop()
+	for _, file := range []string{"usage-recent", "spool/usage-recent"} {
+		if err := os.Remove(filepath.Join(dir, file)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
 func TestPowerCutLosesHalfAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
+		dir := cutPowerAfterAnHour(t)
 		r, stop := startPersistent(t, dir)
-		r.serve("1", 100, 59*time.Minute)
-		stop()
-		for _, file := range []string{"usage-recent", "spool/usage-recent"} {
-			if err := os.Remove(filepath.Join(dir, file)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		r, stop = startPersistent(t, dir)
 		defer stop()
 		if got := summary(r.Workload("ns", web, lasting(24*time.Hour)).CPU); got != "mean 200, peak 200, for 30m0s" {
 			t.Errorf("the day: %s", got)
@@ -200,17 +207,9 @@ func TestPowerCutLosesHalfAnHour(t *testing.T) {
 
 func TestHistoryIsShownAfterALongPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		r, stop := startPersistent(t, dir)
-		r.serve("1", 100, 59*time.Minute)
-		stop()
-		for _, file := range []string{"usage-recent", "spool/usage-recent"} {
-			if err := os.Remove(filepath.Join(dir, file)); err != nil {
-				t.Fatal(err)
-			}
-		}
+		dir := cutPowerAfterAnHour(t)
 		time.Sleep(3 * time.Hour)
-		r, stop = startPersistent(t, dir)
+		r, stop := startPersistent(t, dir)
 		defer stop()
 		r.serve("1", 100, 2*time.Minute)
 		if got := summary(r.Workload("ns", web, lasting(24*time.Hour)).CPU); got != "mean 200, peak 200, for 32m0s" {
