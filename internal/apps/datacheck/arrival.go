@@ -46,7 +46,7 @@ func (s *volumeView) isCopiedByHand(ctx context.Context, e change, l loss) bool 
 	case !e.isConfirmed(l.from), e.Moves.Has(target):
 		return false
 	case e.Table[target].HasCopy, e.wasMovedFrom(target):
-		return s.wasTouched(ctx, target, e.StoppedAt)
+		return !e.StoppedAt.IsZero() && s.wasTouched(ctx, target, e.StoppedAt)
 	default:
 		return true
 	}

@@ -85,7 +85,7 @@ type History struct {
 	// StartedByOwner is set from the owner's start of a stopped application until it runs. That start says that a copy
 	// by hand is complete.
 	StartedByOwner bool
-	// StoppedAt is when the owner last stopped the application.
+	// StoppedAt is when the owner last stopped the application, or zero if that is unknown.
 	StoppedAt time.Time
 	// Neighbors are the applied objects of all other applications, and the static pods.
 	Neighbors []manifest.Document

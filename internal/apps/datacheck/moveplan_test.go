@@ -192,11 +192,11 @@ func TestStartKeepsAnUntouchedCopyHeld(t *testing.T) {
 	byHand.LeftBehind = []LeftBehind{{Workload: n.applied[0].Key, Path: "/data", Data: target, Moved: true}}
 
 	for name, h := range map[string]History{"after the command": byCommand, "after a copy by hand": byHand} {
-		for stoppedIn, wantHeld := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
-			h.StoppedAt = time.Now().Add(stoppedIn)
+		for stoppedAt, wantHeld := range map[time.Time]bool{time.Now().Add(time.Hour): true, time.Now().Add(-time.Hour): false, {}: true} {
+			h.StoppedAt = stoppedAt
 			found := n.check(h, runs("app", "app", "/data=host:new"))
 			if isHeld := len(found.Problems) > 0; isHeld != wantHeld {
-				t.Errorf("%s, with the stop %v after the copy: got %q", name, stoppedIn, n.outcome(found))
+				t.Errorf("%s, with the stop at %v: got %q", name, stoppedAt, n.outcome(found))
 			}
 		}
 	}
