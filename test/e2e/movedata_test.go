@@ -227,6 +227,13 @@ func TestOutdatedCopyStaysHeld(t *testing.T) {
 	n.write("db.yaml", workload("db", "/old"))
 	n.waitForApp("db")
 
+	t.Log("the edit changes during the copy")
+	n.write("db.yaml", workload("db", "/typo"))
+	m := n.stallMove(dir + "/old/note")
+	n.write("db.yaml", workload("db", "/other"))
+	n.wantOutput(m.fail(t), "the move has not taken effect", dir+"/other")
+	n.waitForApp("db", dir+"/old")
+
 	t.Log("a script moves the data right after its edit")
 	n.write("db.yaml", workload("db", "/new"))
 	n.holdfast("start", "db", "--move-data")

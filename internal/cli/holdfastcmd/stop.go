@@ -174,6 +174,9 @@ To start the node, use "holdfast up".` + namesHelp,
 				return err
 			}
 			fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), result)
+			if moveData && warning != "" {
+				return errors.New("the move has not taken effect, because " + warning)
+			}
 			if warning != "" {
 				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Warning: "+warning)
 			}
@@ -339,8 +342,8 @@ func awaitsFirstPod(r *control.Report, workload health.Object) bool {
 	return !hasPod && !isReady
 }
 
-// startResult is stopResult for a start. after is the application as awaitStart returns it. The error says why
-// nothing starts.
+// startResult is stopResult for a start. after is the application as awaitStart returns it. The warning says why
+// an edit is held, and the error why nothing starts.
 func startResult(t objectname.Target, after control.Application, hasUnplacedPod bool, in *instance.Instance) (result, warning string, err error) {
 	app := t.Application.Name
 	command := func(verb string) string { return in.WithRootDir(shellword.Command("holdfast", verb, app)).Quoted() }
