@@ -145,7 +145,7 @@ func (b Backing) hasReplacedSubPath(c Container, used *mount, v VolumeMount) boo
 		return false
 	}
 	isInPlace := strings.EqualFold(used.root, path.Join(b.mounts[0].directoryAt(b.dir), v.SubPath))
-	if isInPlace || (c.hasOtherThanDirectory(v.Point) && !c.hasWrittenLast(v.Point)) {
+	if isInPlace || (c.hasOtherThanDirectory(v.Point) && !b.isWrittenSinceReplaced(c, v)) {
 		return false
 	}
 	dir, err := openBelow(b.dir, v.SubPath, unix.RESOLVE_BENEATH|unix.RESOLVE_NO_XDEV)
@@ -255,17 +255,30 @@ func (c Container) hasOtherThanDirectory(name string) bool {
 	return false
 }
 
-// hasWrittenLast reports whether the last change of a regular file of the container was a write. Moving or deleting a
-// file sets only its ctime.
-func (c Container) hasWrittenLast(name string) bool {
-	dir, err := openBelow("/proc/"+c.PID+"/root", path.Dir(name), unix.RESOLVE_IN_ROOT)
-	if err != nil {
+// isWrittenSinceReplaced reports whether a container has written to a regular file that the host no longer has at
+// its subPath. Moving or deleting a file sets only its ctime, so the write came later if it was the file's last
+// change, or if it is newer than the last change of the replacement.
+func (b Backing) isWrittenSinceReplaced(c Container, v VolumeMount) bool {
+	used, err := statBelow("/proc/"+c.PID+"/root", v.Point, unix.RESOLVE_IN_ROOT)
+	if err != nil || used.Mode&unix.S_IFMT != unix.S_IFREG {
 		return false
 	}
+	if used.Mtim == used.Ctim {
+		return true
+	}
+	replacement, err := statBelow(b.dir, v.SubPath, unix.RESOLVE_BENEATH|unix.RESOLVE_NO_XDEV)
+	return err == nil && used.Mtim.Nano() > replacement.Ctim.Nano()
+}
+
+// statBelow is lstat(2) for a path whose directory [openBelow] can open.
+func statBelow(root, name string, resolve uint64) (stat unix.Stat_t, _ error) {
+	dir, err := openBelow(root, path.Dir(name), resolve)
+	if err != nil {
+		return stat, err
+	}
 	defer dir.Close()
-	var stat unix.Stat_t
 	err = unix.Fstatat(int(dir.Fd()), path.Base(name), &stat, unix.AT_SYMLINK_NOFOLLOW)
-	return err == nil && stat.Mode&unix.S_IFMT == unix.S_IFREG && stat.Mtim == stat.Ctim
+	return stat, err
 }
 
 // errNoRoot is returned by openBelow if it cannot open its first argument, as for a container that has exited.

@@ -121,6 +121,11 @@ func TestReplacedFileCountsOnceItIsWritten(t *testing.T) {
 	expect("/state", UsesSame)
 	expect("/state//deleted", WritesOther)
 	expect("/state.old", WritesOther)
+
+	t.Log("the write is not the file's last change")
+	testkit.Must(t, os.Chtimes(former, time.Time{}, time.Now().Add(time.Second)))
+	testkit.Must(t, os.Chmod(former, 0o644))
+	expect("/state//deleted", WritesOther)
 }
 
 // The container has /srv at /data. Its local directories count as empty, because it has no process.
