@@ -21,7 +21,10 @@ import (
 // An application is a record, with what this process knows besides.
 type application struct {
 	*revision.Record
+	schedule
 	name string
+	// summary is what the last visit has reported.
+	summary summary
 
 	// source is nil while the sources lack the application but it may not be pruned.
 	source *grouping.Application
@@ -101,11 +104,13 @@ func (a *application) observeIfFailed() {
 func (a *application) observeLater() {
 	if a.observeAt.IsZero() {
 		a.observeAt = time.Now().Add(rollout.SlowPollInterval)
+		a.wakeAt(a.observeAt)
 	}
 }
 
-// onReconciled repeats a check that waits for the deletion of an object.
+// onReconciled has the progress read again, and repeats a check that waits for the deletion of an object.
 func (a *application) onReconciled() {
+	a.invalidate()
 	if len(a.forward.immutable()) > 0 {
 		a.forward.retryNow()
 	}
@@ -113,6 +118,7 @@ func (a *application) onReconciled() {
 
 // onInputChanged ends the backoff of the checks, because what they lacked may have appeared.
 func (a *application) onInputChanged() {
+	a.invalidate()
 	a.desired = nil
 	a.forward.retryNow()
 	a.back.retryNow()
@@ -253,8 +259,7 @@ func (c *Controller) observe(ctx context.Context, a *application, snapshot snaps
 	if a.Active == nil || a.isSuspended() || a.run == awaitingData {
 		a.observeAt = time.Time{}
 	}
-	// An observation that is nearly due shares the snapshot of this round.
-	if a.observeAt.IsZero() || time.Until(a.observeAt) > rollout.PollInterval/2 {
+	if !a.isObservationDue() {
 		return nil
 	}
 	s, err := snapshot()

@@ -211,6 +211,7 @@ func (a *application) checks() []*check {
 func (a *application) collectChecks() {
 	for _, k := range a.checks() {
 		if k.collect() {
+			a.invalidate()
 			if k.change == revision.Edited {
 				a.Data = a.Data.Await(k.plan.awaited)
 			}

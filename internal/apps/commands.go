@@ -73,6 +73,7 @@ func (c *Controller) with(ctx context.Context, name string, f func(context.Conte
 		if err != nil {
 			return err
 		}
+		a.invalidate()
 		if err := f(ctx, a); err != nil {
 			return fmt.Errorf("application %s: %w", name, err)
 		}

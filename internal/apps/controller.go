@@ -128,6 +128,8 @@ type Controller struct {
 	held []manifest.Problem
 	// due is when the next round must begin, or zero.
 	due time.Time
+	// isPublished is set while only a due application could change what the last round has saved and published.
+	isPublished bool
 }
 
 // input is the content of the sources.
@@ -216,6 +218,7 @@ func (c *Controller) Run(ctx context.Context) error {
 			return nil
 		case <-due:
 		case <-c.wake:
+			c.isPublished = false
 		case read := <-c.reads:
 			read(ctx)
 			continue
@@ -299,50 +302,38 @@ func (c *Controller) unlock() {
 
 // round takes all steps that are due. The error of one application does not delay the others.
 func (c *Controller) round(ctx context.Context) error {
-	c.due = time.Time{}
-	in := c.latest.Load()
-	if in == nil {
+	if c.latest.Load() == nil {
 		return nil
 	}
-	if c.locked && !c.store.Locked() {
-		c.unlock()
-	}
-	c.removed.expire()
-	if in != c.received {
-		c.setInput(in)
-	}
-	if !c.adopted {
-		if err := c.adopt(ctx); err != nil {
-			return fmt.Errorf("adopt the applied manifests: %w", err)
-		}
-	}
-	c.noteImports()
-	for _, a := range c.removed.apps {
-		c.wakeAt(a.RemovedAt.Add(returnWindow))
+	if err := c.readInput(ctx); err != nil {
+		return err
 	}
 
-	// The progress is read before the workloads, so that a snapshot is never older than an applied revision.
 	apps := c.sorted()
+	var due []*application
 	for _, a := range apps {
-		c.readProgress(a)
 		a.collectChecks()
+		if a.isDue() {
+			due = append(due, a)
+		}
+	}
+	defer c.scheduleRound()
+	if len(due) == 0 && c.isPublished && !hasPassed(c.due) {
+		return nil
+	}
+	c.due = time.Time{}
+
+	// The progress is read before the workloads, so that a snapshot is never older than an applied revision.
+	for _, a := range due {
+		a.schedule = schedule{isCurrent: true}
+		c.readProgress(a)
 		a.collectStop()
 	}
 	snapshot := sync.OnceValues(func() (*rollout.Snapshot, error) { return c.cfg.Cluster.Snapshot(ctx) })
 
 	var errs []error
-	for _, a := range apps {
-		if c.locked && a.Incomplete {
-			continue
-		}
-		wasAtRest := a.isAtRest()
-		if err := c.advance(ctx, a, snapshot); err != nil {
-			errs = append(errs, fmt.Errorf("application %s: %w", a.name, err))
-		}
-		if c.input.deferred && a.isAtRest() && !wasAtRest {
-			c.received = nil
-			c.wake.Notify()
-		}
+	for _, a := range due {
+		errs = append(errs, c.visit(ctx, a, snapshot))
 	}
 
 	// What already ran must start without a successful write. A revision that needs its record has saved it.
@@ -351,7 +342,58 @@ func (c *Controller) round(ctx context.Context) error {
 	errs = append(errs, c.publish(ctx, snapshot))
 	c.report()
 	errs = append(errs, c.sweep(ctx, snapshot))
-	return errors.Join(errs...)
+	err := errors.Join(errs...)
+	c.isPublished = err == nil
+	return err
+}
+
+// readInput gives the applications what has changed in the sources, the images and the key.
+func (c *Controller) readInput(ctx context.Context) error {
+	if c.locked && !c.store.Locked() {
+		c.unlock()
+	}
+	c.removed.expire()
+	if in := c.latest.Load(); in != c.received {
+		c.setInput(in)
+		c.isPublished = false
+	}
+	if !c.adopted {
+		if err := c.adopt(ctx); err != nil {
+			return fmt.Errorf("adopt the applied manifests: %w", err)
+		}
+	}
+	c.noteImports()
+	return nil
+}
+
+// visit advances one application, and summarizes it for the report.
+func (c *Controller) visit(ctx context.Context, a *application, snapshot snapshotFunc) error {
+	defer c.summarize(a)
+	if c.locked && a.Incomplete {
+		return nil
+	}
+
+	wasAtRest := a.isAtRest()
+	err := c.advance(ctx, a, snapshot)
+	if c.input.deferred && a.isAtRest() && !wasAtRest {
+		c.received = nil
+		c.wake.Notify()
+	}
+	if err != nil {
+		a.invalidate()
+		return fmt.Errorf("application %s: %w", a.name, err)
+	}
+	return nil
+}
+
+// scheduleRound moves the next round up to the first deadline of an application.
+func (c *Controller) scheduleRound() {
+	for _, a := range c.apps {
+		c.due = earliest(c.due, a.visitAt)
+	}
+	for _, a := range c.removed.apps {
+		c.due = earliest(c.due, a.RemovedAt.Add(returnWindow))
+	}
 }
 
 var errLocked = errors.New("the encryption key is unavailable")
@@ -396,16 +438,9 @@ func (c *Controller) sweep(ctx context.Context, snapshot snapshotFunc) error {
 	}
 	c.sweepDue, err = c.sweeper.Sweep(ctx, s, scope)
 	if c.sweepDue {
-		c.wakeAt(time.Now().Add(maxBackoff / 2))
+		c.due = time.Now().Add(maxBackoff / 2)
 	}
 	return err
-}
-
-// wakeAt schedules a round for t at the latest, unless t is zero.
-func (c *Controller) wakeAt(t time.Time) {
-	if !t.IsZero() && (c.due.IsZero() || t.Before(c.due)) {
-		c.due = t
-	}
 }
 
 func (c *Controller) sorted() []*application {

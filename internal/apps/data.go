@@ -23,7 +23,7 @@ func (c *Controller) reviewData(ctx context.Context, a *application) {
 		a.waived = ""
 	}
 	if len(a.Data.Emptied()) > 0 {
-		c.wakeAt(time.Now().Add(time.Hour))
+		a.wakeAt(time.Now().Add(time.Hour))
 	}
 	c.reviewLeftBehind(ctx, a)
 }
@@ -39,7 +39,7 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 	if isDue || a.reviewAt.IsZero() {
 		a.reviewAt = time.Now().Add(reviewInterval)
 	}
-	c.wakeAt(a.reviewAt)
+	a.wakeAt(a.reviewAt)
 	if !isDue {
 		return
 	}
@@ -51,6 +51,7 @@ func (c *Controller) reviewLeftBehind(ctx context.Context, a *application) {
 			err = c.call(ctx, func(context.Context) error {
 				if slices.Equal(active.LeftBehind, left) {
 					active.LeftBehind = remaining
+					a.invalidate()
 				}
 				return nil
 			})

@@ -19,7 +19,7 @@
 // revision chooses, saves the records, and only then publishes the active revisions. So the rule that protects
 // data also holds after a crash. An idle Controller sends no requests.
 //
-//	controller.go   the loop; application.go: the facts; steps.go: the actions
+//	controller.go   the loop; schedule.go: which applications it visits; application.go: the facts; steps.go: the actions
 //	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
 //	down.go         the same rule for "holdfast down"; places.go: the capacity that a stopped application keeps
 //	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: missing records

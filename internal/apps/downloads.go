@@ -54,7 +54,7 @@ func (c *Controller) followDownloads(a *application) {
 		if k == a.forward {
 			a.noteDownloads(own)
 		}
-		c.wakeAt(time.Now().Add(rollout.PollInterval))
+		a.wakeAt(time.Now().Add(rollout.PollInterval))
 	}
 }
 

@@ -96,6 +96,7 @@ func regroup(old map[string]*application, in *input) map[string]*application {
 		a.relocate(in, defined)
 		a.source = nil
 		a.dropChecks()
+		a.invalidate()
 		if a.Active != nil && (!in.prune || a.isPaused() || a.run == stopping) {
 			apps[name] = a
 		}

@@ -68,19 +68,33 @@ func (c *Controller) PrivilegedWorkloads(ctx context.Context) ([]health.Object, 
 	return c.privileged.get(ctx)
 }
 
+// A summary is the part of the report that depends on one application.
+type summary struct {
+	view     control.Application
+	held     []manifest.Problem
+	problems []health.Problem
+}
+
+func (c *Controller) summarize(a *application) {
+	facts := c.facts(a)
+	view := a.view(facts)
+	problems := c.describeStaticPods(a, &view)
+	a.summary = summary{
+		view:     view,
+		held:     append(a.heldProblems(), a.missingDataProblems()...),
+		problems: append(problems, a.rolloutProblems(facts)...),
+	}
+}
+
 // report publishes the state and the problems of every application.
 func (c *Controller) report() {
 	var views []control.Application
 	var held []manifest.Problem
 	var rollouts []health.Problem
 	for _, a := range c.sorted() {
-		facts := c.facts(a)
-		view := a.view(facts)
-		rollouts = append(rollouts, c.describeStaticPods(a, &view)...)
-		views = append(views, view)
-		held = append(held, a.heldProblems()...)
-		held = append(held, a.missingDataProblems()...)
-		for _, p := range a.rolloutProblems(facts) {
+		views = append(views, a.summary.view)
+		held = append(held, a.summary.held...)
+		for _, p := range a.summary.problems {
 			if p.Code == health.RolledBack {
 				p.Hint += c.changedElsewhere(a)
 				if !c.cfg.Pins.Enabled() {

@@ -26,7 +26,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if err != nil {
 		return err
 	}
-	c.wakeAt(reviewAt)
+	a.wakeAt(reviewAt)
 
 	c.reviewData(ctx, a)
 	a.reviewRequest()
@@ -40,6 +40,7 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		if action == revision.Wait && !a.admitRequest() {
 			break
 		}
+		a.invalidate() // The facts above were read before this step.
 		if err := c.take(ctx, a, action, facts, snapshot); err != nil {
 			return fmt.Errorf("%s: %w", action, err)
 		}
@@ -58,11 +59,11 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 		c.confirm(ctx, a)
 	}
 	c.followDownloads(a) // for a check that has just begun
-	c.wakeAt(a.observeAt)
-	c.wakeAt(a.forward.wakeAt())
-	c.wakeAt(a.back.wakeAt())
+	a.wakeAt(a.observeAt)
+	a.wakeAt(a.forward.wakeAt())
+	a.wakeAt(a.back.wakeAt())
 	if a.Rollback != nil && a.Rollback.RetryAt.After(time.Now()) {
-		c.wakeAt(a.Rollback.RetryAt)
+		a.wakeAt(a.Rollback.RetryAt)
 	}
 	return nil
 }
@@ -212,6 +213,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	a.growing = preflight.Growing(p.edit)
 	for _, other := range c.apps {
 		for _, k := range other.checks() {
+			other.invalidate()
 			k.isOutdated = k.isOutdated || len(a.growing) > 0
 			if k.result.PortWait != nil {
 				k.retryNow() // the edit may have released its ports

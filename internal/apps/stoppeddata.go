@@ -49,7 +49,7 @@ func (c *Controller) searchStoppedData(ctx context.Context, a *application) {
 		return
 	}
 	if time.Now().Before(s.retryAt) {
-		c.wakeAt(s.retryAt)
+		a.wakeAt(s.retryAt)
 		return
 	}
 

@@ -209,7 +209,7 @@ func (c *Controller) revive(ctx context.Context, a *application, snapshot snapsh
 		return a.applies(d.Key) && !rollout.IsJob(d.Key) && s.Object(d.Key) == nil
 	}
 	if a.progress.Rejection == nil && slices.ContainsFunc(a.objects, isMissing) {
-		c.wakeAt(time.Now().Add(rollout.PollInterval))
+		a.wakeAt(time.Now().Add(rollout.PollInterval))
 	} else {
 		a.setRun(paused)
 	}

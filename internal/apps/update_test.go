@@ -61,31 +61,6 @@ func TestFailedUpdateIsReported(t *testing.T) {
 	})
 }
 
-// "holdfast update" makes this call for each application, and a round visits all of them.
-func TestUpdateWithoutEffectCausesNoRound(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		var rounds atomic.Int32
-		n.stopAgent()
-		cfg := n.cfg
-		cfg.Report = func([]manifest.Problem, []health.Problem) { rounds.Add(1) }
-		n.startAgent(cfg)
-		n.write(n.workload("db"))
-		time.Sleep(time.Minute)
-		synctest.Wait()
-
-		rounds.Store(0)
-		for _, opts := range []control.UpdateOptions{{DryRun: true}, {}} {
-			_, err := n.UpdateImages(t.Context(), "db", opts)
-			testkit.Must(t, err)
-			synctest.Wait()
-			if got := rounds.Load(); got != 0 {
-				t.Errorf("%+v: got %d rounds, want none", opts, got)
-			}
-		}
-	})
-}
-
 func TestRejectedCommandHasARemedy(t *testing.T) {
 	for _, caller := range []string{"restart", "paused", "update", "rollback"} {
 		synctest.Test(t, func(t *testing.T) {
