@@ -37,17 +37,20 @@ func match(old map[string]*application, in *input) map[string]*application {
 	apps := map[string]*application{}
 	left := maps.Clone(old)
 	maps.DeleteFunc(left, func(_ string, a *application) bool { return a.Active == nil })
+	names := slices.Sorted(maps.Keys(left))
 	for _, rule := range []struct {
 		matches func(*application, grouping.Application) bool
 		isGuess bool
 	}{{hasName, false}, {sharesObject, false}, {sharesFile, false}, {sharesResource, true}, {sharesPrograms, true}, {sharesChart, true}} {
 		for _, source := range in.applications {
-			for _, name := range slices.Sorted(maps.Keys(left)) {
-				if a := left[name]; apps[source.Name] == nil && rule.matches(a, source) {
-					a.noteMatch(source, rule.isGuess)
-					apps[source.Name] = a
-					delete(left, name)
-				}
+			if apps[source.Name] != nil {
+				continue
+			}
+			if i := slices.IndexFunc(names, func(name string) bool { return rule.matches(left[name], source) }); i >= 0 {
+				apps[source.Name] = left[names[i]]
+				apps[source.Name].noteMatch(source, rule.isGuess)
+				delete(left, names[i])
+				names = slices.Delete(names, i, i+1)
 			}
 		}
 	}
@@ -204,14 +207,12 @@ func deferMoves(in *input, records map[string]*application) *input {
 		// A source that is settling may turn out to be a renamed application, once the old file's removal counts.
 		mayReceive := !source.Settling && (to == nil || to.isAtRest())
 		for _, d := range source.Documents {
-			for _, name := range names {
-				from := records[name]
-				if from == to || (mayReceive && from.isAtRest()) {
-					continue
-				}
-				if from.has(d) && (to == nil || !to.has(d)) {
-					out.owners[d.Key] = name
-					out.deferred = true
+			if to == nil || !to.has(d) {
+				for _, name := range names {
+					if from := records[name]; (!mayReceive || !from.isAtRest()) && from.has(d) {
+						out.owners[d.Key] = name
+						out.deferred = true
+					}
 				}
 			}
 

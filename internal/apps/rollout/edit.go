@@ -148,6 +148,9 @@ func (e Edit) Effects() []Effect {
 			effects = append(effects, found)
 		}
 	}
+	if len(edited) == 0 && len(e.Added()) == 0 {
+		return effects // Most edits change no object that another application could use.
+	}
 	for _, d := range e.Others {
 		if usesEdited(d) {
 			effects = append(effects, Effect{Document: d, Foreign: true, ChangesConfig: true})
