@@ -24,6 +24,7 @@ type Process struct {
 	PID        int
 	Name       string // base name of the first argument
 	PageTables int64
+	Peak       int64         // resident, since its start or [ResetPeak]
 	ChildCPU   time.Duration // of the children that it has reaped
 }
 
@@ -62,12 +63,18 @@ func readProcess(dir string) (p Process, err error) {
 	}
 	command, _, _ := strings.Cut(text["cmdline"], "\x00")
 	p.Name = filepath.Base(command)
-	var errs [4]error
+	var errs [5]error
 	p.PID, errs[0] = strconv.Atoi(filepath.Base(dir))
 	p.Usage, errs[1] = ReadUsage(p.PID)
 	p.PageTables, errs[2] = kibField(text["status"], "VmPTE:")
 	p.ChildCPU, errs[3] = childCPU(text["stat"])
+	p.Peak, errs[4] = kibField(text["status"], "VmHWM:")
 	return p, errors.Join(errs[:]...)
+}
+
+// ResetPeak lowers the Peak of a process to its present resident memory.
+func ResetPeak(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0o200)
 }
 
 // childCPU returns the sum of cutime and cstime in the text of /proc/PID/stat.
