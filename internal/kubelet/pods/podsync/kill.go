@@ -69,9 +69,32 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	if err := errors.Join(errs...); err != nil && (time.Until(deadline) > time.Second || ctx.Err() != nil) {
 		return err
 	}
+	return errors.Join(append(errs, s.stopSandboxes(ctx, status))...)
+}
+
+// stopSandboxes stops the sandboxes that this process has not stopped yet, because each stop runs all CNI plugins.
+// The runtime's state cannot decide that: a sandbox that is not ready may still have its address.
+func (s *Syncer) stopSandboxes(ctx context.Context, status *observed.Status) error {
+	s.mu.Lock()
+	before := s.mu.stopped[status.UID]
+	s.mu.Unlock()
+
+	var stopped []string
+	var errs []error
 	for _, sandbox := range status.Sandboxes {
-		errs = append(errs, s.cfg.Runtime.StopSandbox(ctx, sandbox.GetId()))
+		id := sandbox.GetId()
+		if !slices.Contains(before, id) {
+			if err := s.cfg.Runtime.StopSandbox(ctx, id); err != nil {
+				errs = append(errs, err)
+				continue
+			}
+		}
+		stopped = append(stopped, id)
 	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.stopped[status.UID] = stopped
 	return errors.Join(errs...)
 }
 

@@ -392,6 +392,9 @@ type Syncer struct {
 	mu struct {
 		sync.Mutex
 		pods map[types.UID]*podState
+		// stopped has the IDs of the sandboxes whose stop has succeeded. Unlike a podState, an entry
+		// lasts until SyncOrphan, the last step of every pod.
+		stopped map[types.UID][]string
 	}
 }
 
@@ -423,6 +426,7 @@ func New(cfg Config) *Syncer {
 	s.starts = newStartMetrics(cfg.Metrics)
 	s.puller = newPuller(cfg, s.events, s.starts)
 	s.mu.pods = map[types.UID]*podState{}
+	s.mu.stopped = map[types.UID][]string{}
 	return s
 }
 

@@ -207,6 +207,9 @@ func (s *Syncer) SyncOrphan(ctx context.Context, orphan observed.Pod) error {
 		}
 	}
 	s.forget(orphan.UID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.stopped, orphan.UID)
 	return nil
 }
 
