@@ -1,5 +1,6 @@
 // Command shim is containerd's shim for runc, limited to one CPU at a time. It also delivers the whole
 // input of an executed process, and saves a container's exit status; see outputHolder and exitSaver.
+// After an exit it omits two calls of runc that would do nothing; see killSkipper and deleteSkipper.
 //
 // containerd gives a shim four CPUs, and the shim collects its garbage every 30 s, which wakes a
 // thread for each. A shim only waits for processes and copies their output, so one CPU is enough.
@@ -26,5 +27,11 @@ func main() {
 		ID:     "exec-output",
 		InitFn: func(*plugin.InitContext) (any, error) { return &outputHolder{held: map[execID][]*os.File{}}, nil },
 	})
-	shim.RunShim(context.Background(), exitSaver{manager.NewShimManager("io.containerd.runc.v2")})
+	registry.Register(&plugin.Registration{
+		Type:     plugins.ServicePlugin, // A plugin cannot require its own type.
+		ID:       "skip-kill",
+		Requires: []plugin.Type{plugins.TTRPCPlugin},
+		InitFn:   newKillSkipper,
+	})
+	shim.RunShim(context.Background(), exitSaver{deleteSkipper{manager.NewShimManager("io.containerd.runc.v2")}})
 }

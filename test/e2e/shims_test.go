@@ -68,6 +68,63 @@ func TestShimIsKilled(t *testing.T) {
 	restarts("shared-1", "shared-2")
 }
 
+// TestNoProcessOutlivesItsContainer checks that a background process ends with its container or its shim, also in a
+// PID namespace that remains. A second container keeps the kubelet from cleaning up the pod after the exit.
+func TestNoProcessOutlivesItsContainer(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.up()
+	n.importBusybox()
+	out := t.TempDir()
+	namespaces := map[string]string{"own": "hostPID: false", "shared": "shareProcessNamespace: true", "host": "hostPID: true"}
+	for name, field := range namespaces {
+		for _, pod := range []string{name + "-exits", name + "-stays"} {
+			n.write(pod+".yaml", fmt.Sprintf(`apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s}
+spec:
+  %[2]s
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: main
+      image: %[3]s
+      command: [sh, -c, 'sh -c "sleep 3600; true" "$MARK/$HOSTNAME" & until test -e /out/%[1]s; do sleep 0.5; done']
+      env: [{name: MARK, value: %[4]s}]
+      volumeMounts: [{name: out, mountPath: /out}]
+    - {name: other, image: %[3]s, command: [sleep, "3600"]}
+  volumes: [{name: out, hostPath: {path: %[4]s}}]
+`, pod, field, busyboxImage, out))
+		}
+	}
+	// hasChild reports whether a process has the argument that marks the background process of a pod.
+	hasChild := func(pod string) bool {
+		files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // The pattern is valid.
+		return slices.ContainsFunc(files, func(file string) bool {
+			args, _ := os.ReadFile(file) // The process may have exited.
+			return strings.Contains(string(args), filepath.Join(out, pod+"-edge-1"))
+		})
+	}
+	for name := range namespaces {
+		for _, pod := range []string{name + "-exits", name + "-stays"} {
+			n.running(pod + "-edge-1")
+			testkit.Until(t, pod+" has a background process", func() bool { return hasChild(pod) })
+		}
+	}
+
+	for name := range namespaces {
+		pod := name + "-exits"
+		testkit.Must(t, os.WriteFile(filepath.Join(out, pod), nil, 0o644))
+		testkit.Until(t, "the background process of "+pod+" is gone", func() bool { return !hasChild(pod) })
+	}
+
+	kill(t, n.shim("own-stays")) // All pods share this shim.
+	for name := range namespaces {
+		pod := name + "-stays"
+		testkit.Until(t, "the background process of "+pod+" is gone", func() bool { return !hasChild(pod) })
+	}
+}
+
 // addTrapPod starts a static pod that creates the file out/POD.stopped a second after SIGUSR1, its
 // stop signal. It runs onSignal first.
 func (n *node) addTrapPod(out, pod string, sharePIDs bool, onSignal string) {
