@@ -11,12 +11,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // collectionLease protects nothing. containerd has no request for a collection but the deletion of a lease.
 const collectionLease = "holdfast-collect"
 
-// noteRemovals is the interceptor that tells CollectGarbage of removed containers.
+// noteRemovals is the interceptor that records removed containers for freeLayers.
 func (h *Host) noteRemovals(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	switch req.(type) {
@@ -28,9 +30,6 @@ func (h *Host) noteRemovals(ctx context.Context, method string, req, reply any, 
 
 // CollectGarbage returns once the layers of removed containers, and what interrupted pulls have retained, have left
 // the disk. It writes nothing if there is neither.
-//
-// containerd frees layers in the background. It overlooks a removal that happens during a collection, and that
-// layer then stays until the next change of its database.
 func (h *Host) CollectGarbage(ctx context.Context) (err error) {
 	conn, err := h.connect()
 	if err != nil {
@@ -46,14 +45,46 @@ func (h *Host) CollectGarbage(ctx context.Context) (err error) {
 		return err
 	}
 	released, errRelease := h.pulls.release(ctx, store, leases...)
-	if !h.hasGarbage.Swap(false) && !released {
+	if released {
+		h.hasGarbage.Store(true)
+	}
+	return errors.Join(errRelease, h.freeLayers(ctx, conn))
+}
+
+// watchGarbage frees the layers of removed containers until ctx is done.
+//
+// containerd frees layers in the background. It overlooks a removal that happens during a collection, and that
+// layer would then stay until the next change of its database.
+func (h *Host) watchGarbage(ctx context.Context, conn *grpc.ClientConn) {
+	tick := notify.NewTicker(h.reapPeriod)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if err := h.freeLayers(ctx, conn); ignoreCancel(ctx, err) != nil {
+			h.cfg.Log.Warn("cannot free the layers of removed containers; will retry", "err", err)
+		}
+	}
+}
+
+// freeLayers awaits a collection, unless nothing was removed since the last.
+func (h *Host) freeLayers(ctx context.Context, conn *grpc.ClientConn) error {
+	ctx, cancel := context.WithTimeout(ctx, h.hungLimit)
+	defer cancel()
+	h.collecting.Lock()
+	defer h.collecting.Unlock()
+
+	if !h.hasGarbage.Swap(false) {
 		return nil
 	}
 	if err := collect(ctx, conn); err != nil {
 		h.hasGarbage.Store(true)
 		return fmt.Errorf("free unused layers: %w", err)
 	}
-	return errRelease
+	return nil
 }
 
 // AbandonedBytes returns the size of what interrupted pulls have retained, and CollectGarbage would release. It omits

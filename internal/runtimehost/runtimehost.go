@@ -16,7 +16,7 @@
 // to go stale.
 //
 // Run supervises containerd with package daemon until its context is done. For each containerd
-// process it probes health, reaps orphans and replaces hung shims, in goroutines that it waits for.
+// process it probes health, reaps orphans, frees layers and replaces hung shims, in goroutines that it waits for.
 // Other goroutines, which outlast each containerd, watch the host's network and repair the pod network.
 // Each pull has a goroutine that measures it, and ends with it.
 //
@@ -176,14 +176,15 @@ type Host struct {
 	pulls pulls
 	// containerdPID is the process that Run has adopted or started last.
 	containerdPID atomic.Int64
-	// hasGarbage is set if a container was removed since the last collection that CollectGarbage has awaited.
+	// hasGarbage is set if something was removed since the last collection that freeLayers has awaited.
 	hasGarbage atomic.Bool
+	collecting sync.Mutex // held during such a collection
 	// probeTimeout is how long a running containerd may take to respond to one request. At startup, a
 	// slower containerd is replaced. Later, it is replaced only after hungLimit.
 	probeTimeout time.Duration
 	healthPeriod time.Duration
 	hungLimit    time.Duration
-	reapPeriod   time.Duration // the time between scans for orphans and hung shims
+	reapPeriod   time.Duration // the time between scans for orphans, hung shims and garbage
 	// stopTimeout is how long containerd may take to exit before it is killed. It needs a moment to
 	// close its database.
 	stopTimeout time.Duration
@@ -365,6 +366,7 @@ func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkS
 	defer cancel()
 	cri := runtimeapi.NewRuntimeServiceClient(conn)
 	work.Go(func() { h.reapOrphans(ctx, cri) })
+	work.Go(func() { h.watchGarbage(ctx, conn) })
 	work.Go(func() { h.shims.run(ctx, cri, h.reapPeriod) })
 	if err := h.watchHealth(ctx, conn); err != nil {
 		return errors.Join(err, p.Signal(syscall.SIGKILL))
