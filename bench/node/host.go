@@ -35,6 +35,7 @@ type phase string
 const (
 	phaseStart phase = "start"
 	phaseGrow  phase = "grow"
+	phaseExits phase = "exits"
 	phaseCRDs  phase = "crds"
 	phaseAge   phase = "age"
 	phaseCrun  phase = "crun"

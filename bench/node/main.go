@@ -144,6 +144,10 @@ func (r *result) measure(ctx context.Context, j job) error {
 		j.Method.Idle = min(j.Method.Idle, podmanIdle)
 	}
 	phases := append(slices.Repeat([]phase{phaseStart}, j.Method.Starts), phaseGrow)
+	// A few pods give the stats collector little to do, so one upstream is enough.
+	if r.Name == "holdfast" || r.Name == "upstream" {
+		phases = append(phases, phaseExits)
+	}
 	if j.Method.CRDs > 0 {
 		phases = append(phases, phaseCRDs)
 	}
@@ -168,6 +172,7 @@ func (r *result) measure(ctx context.Context, j job) error {
 		r.Starts = append(r.Starts, part.Starts...)
 		r.Bursts = append(r.Bursts, part.Bursts...)
 		r.CrunBursts = append(r.CrunBursts, part.CrunBursts...)
+		r.Exits = append(r.Exits, part.Exits...)
 		r.Samples = append(r.Samples, part.Samples...)
 		r.CRDs, r.Aged = cmp.Or(part.CRDs, r.CRDs), cmp.Or(part.Aged, r.Aged)
 		r.Failures = append(r.Failures, part.Failures...)

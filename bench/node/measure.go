@@ -56,6 +56,8 @@ type apiContender interface {
 	addCRD(ctx context.Context, crd *apiextensionsv1.CustomResourceDefinition) error
 	apply(ctx context.Context, holdfast string) error
 	rollOut(ctx context.Context, revision int) error
+	startJobs(ctx context.Context, names []string) error
+	endJob(ctx context.Context, name string, pause time.Duration) (exit, error)
 }
 
 // work runs a job on the isolated host, and prints its result.
@@ -76,7 +78,7 @@ func work(ctx context.Context, encoded string) error {
 	defer fail(nil)
 	m := meter{job: j, contender: c}
 	measure := map[phase]func(context.Context, context.CancelCauseFunc) error{
-		phaseStart: m.coldStart, phaseGrow: m.grow, phaseCRDs: m.withCRDs, phaseAge: m.age, phaseCrun: m.withCrun,
+		phaseStart: m.coldStart, phaseGrow: m.grow, phaseExits: m.exits, phaseCRDs: m.withCRDs, phaseAge: m.age, phaseCrun: m.withCrun,
 	}[j.Phase]
 	if err := measure(ctx, fail); err != nil {
 		err = fmt.Errorf("%s: %w", m.step, cmp.Or(context.Cause(ctx), err))

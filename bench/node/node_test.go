@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	kubeletv1beta1 "k8s.io/kubelet/config/v1beta1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
@@ -69,9 +71,40 @@ func TestTables(t *testing.T) {
 			t.Errorf("no line %q in:\n%s", want, got)
 		}
 	}
-	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods", "crun", "shims account"} {
+	for _, unwanted := range []string{workload, "idle CPU, 10 pods", "idle CPU, 50 pods", "crun", "shims account", "exit", "EventedPLEG"} {
 		if strings.Contains(got, unwanted) {
 			t.Errorf("%q is in:\n%s", unwanted, got)
+		}
+	}
+}
+
+func TestExitRows(t *testing.T) {
+	const ms = time.Millisecond
+	r := &results{
+		Method: method{Sizes: sizes{0}},
+		Contenders: []result{
+			{Name: "holdfast", Exits: []exit{{90 * ms, 200 * ms}, {30 * ms, 900 * ms}, {20 * ms, 300 * ms}}},
+			{Name: "upstream", Exits: []exit{{60 * ms, 1200 * ms}}},
+			{Name: "podman"},
+		},
+	}
+	const want = "| exit → status in the API | 30 ms | 60 ms (0.50) | – |\n" +
+		"| exit → Job complete | 300 ms | 1200 ms (0.25) | – |\n" +
+		"\nFor the exits, upstream's kubelet has the feature gate `EventedPLEG`.\n"
+	if got := r.comparison(); !strings.Contains(got, want) {
+		t.Errorf("no %q in:\n%s", want, got)
+	}
+}
+
+// The other rows are those of upstream's defaults.
+func TestOnlyExitsHaveEventedPLEG(t *testing.T) {
+	for p, want := range map[phase]bool{phaseStart: false, phaseGrow: false, phaseExits: true} {
+		var config kubeletv1beta1.KubeletConfiguration
+		if err := yaml.UnmarshalStrict(kubeletSettings(job{Phase: p, Method: method{Sizes: sizes{0}}}), &config); err != nil {
+			t.Fatal(err)
+		}
+		if got := config.FeatureGates["EventedPLEG"]; got != want {
+			t.Errorf("%s: the gate is set: got %t, want %t", p, got, want)
 		}
 	}
 }

@@ -52,6 +52,7 @@ type result struct {
 	Starts     []coldStart `json:"starts"`
 	Bursts     []burst     `json:"bursts"`
 	CrunBursts []burst     `json:"crunBursts,omitempty"` // Holdfast's, with crun in place of runc
+	Exits      []exit      `json:"exits,omitempty"`
 	Samples    []sample    `json:"samples"`
 	CRDs       *crdSample  `json:"crds,omitempty"`
 	Aged       *usage      `json:"aged,omitempty"`
@@ -70,6 +71,12 @@ type burst struct {
 	To      int           `json:"to"`
 	Took    time.Duration `json:"took"`
 	HostCPU time.Duration `json:"hostCPU"`
+}
+
+// An exit holds times since the signal that ends the only container of a Job.
+type exit struct {
+	Status   time.Duration `json:"status"`   // the pod shows the exit
+	Complete time.Duration `json:"complete"` // the Job has the condition Complete
 }
 
 // A sample is the usage of a contender that runs a number of pods.

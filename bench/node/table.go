@@ -149,7 +149,14 @@ func (r *results) comparison() string {
 	if slices.ContainsFunc(r.Contenders, func(c result) bool { return len(c.CrunBursts) > 0 }) {
 		rows = append(rows, burstCPURow("the same with crun", crunBursts))
 	}
+	hasExits := slices.ContainsFunc(r.Contenders, func(c result) bool { return len(c.Exits) > 0 })
+	if hasExits {
+		rows = append(rows, exitRows()...)
+	}
 	b.WriteString(r.table(rows, true))
+	if hasExits {
+		b.WriteString("\nFor the exits, upstream's kubelet has the feature gate `EventedPLEG`.\n")
+	}
 	pods := slices.Max(m.Sizes)
 	if share, ok := r.shareOfShims(pods); ok {
 		fmt.Fprintf(&b, "\nWith %d pods, the shims account for %.0f %% of the memory that Holdfast saves over upstream.\n", pods, 100*share)

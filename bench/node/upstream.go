@@ -58,6 +58,8 @@ evictionHard: {memory.available: 100Mi, nodefs.available: 100Mi}
 imageGCHighThresholdPercent: 100
 volumePluginDir: /var/lib/kubelet/volume-plugins
 `
+	// With this alpha feature, the kubelet follows the runtime's events, as Holdfast's does.
+	eventedPLEG       = "featureGates: {EventedPLEG: true}\n"
 	metricsAPIService = `{"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
 	"metadata": {"name": "v1beta1.metrics.k8s.io"},
 	"spec": {"group": "metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
@@ -89,7 +91,7 @@ func newUpstream(ctx context.Context, j job) (*upstream, error) {
 		exportDemo(ctx, j.Holdfast),
 		os.WriteFile(pauseArchive, archive.Bytes(), 0o600),
 		os.WriteFile("containerd.toml", u.runtimeConfig(j.Contender), 0o600),
-		os.WriteFile("kubelet.yaml", fmt.Appendf(nil, kubeletConfig, j.Method.maxPods()), 0o600),
+		os.WriteFile("kubelet.yaml", kubeletSettings(j), 0o600),
 		os.MkdirAll("/var/lib/cni/net.d", 0o755),
 		os.WriteFile("/var/lib/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cniConfig, podSubnet), 0o600),
 	)
@@ -104,6 +106,15 @@ func (u *upstream) runtimeConfig(contender string) []byte {
 		collector = collectorOff
 	}
 	return fmt.Appendf(nil, containerdConfig, pauseImage, collector, u.binary("cni"))
+}
+
+// kubeletSettings returns the kubelet's configuration for a job.
+func kubeletSettings(j job) []byte {
+	config := fmt.Appendf(nil, kubeletConfig, j.Method.maxPods())
+	if j.Phase == phaseExits {
+		config = append(config, eventedPLEG...)
+	}
+	return config
 }
 
 // start starts each component as soon as its dependencies are ready.
