@@ -2,6 +2,7 @@ package manager
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"k8s.io/client-go/dynamic"
@@ -29,6 +30,10 @@ import (
 
 // workloadWorkers is how many objects of one kind are synced at a time.
 const workloadWorkers = 2
+
+// setJobBatchPeriod shortens the time for which the Job controller collects changes before a sync. Upstream's second
+// suits Jobs of thousands of pods, and on one node it is most of the time from a pod's exit to its Job's completion.
+var setJobBatchPeriod = sync.OnceFunc(func() { job.SyncJobBatchPeriod = 100 * time.Millisecond })
 
 // Upstream's defaults.
 const (
@@ -93,6 +98,7 @@ func (m *Manager) daemonSets(ctx context.Context, client client, f informers.Sha
 }
 
 func (m *Manager) jobs(ctx context.Context, client client, f informers.SharedInformerFactory) (runFunc, error) {
+	setJobBatchPeriod()
 	// The last two informers are for an alpha feature that is off.
 	c, err := job.NewController(ctx, client.Clientset, f.Core().V1().Pods(), f.Batch().V1().Jobs(), nil, nil)
 	if err != nil {
