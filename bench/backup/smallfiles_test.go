@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/bench/olddisk"
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -24,7 +25,7 @@ func BenchmarkSmallFiles(b *testing.B) {
 	testenv.Need(b, "root")
 	table, err := page.Begin(b.Context(), page.Config{
 		File: *pageFile, Part: "small-files-backup", VersionCommand: []string{*program, "version"},
-		Method: fmt.Sprintf("%d random files of 1 KiB; one run.", *smallFiles),
+		Method: fmt.Sprintf("%d random files of 1 KiB, a day old; one run.", *smallFiles),
 	})
 	testkit.Must(b, err)
 	dir := b.TempDir()
@@ -32,6 +33,9 @@ func BenchmarkSmallFiles(b *testing.B) {
 	restic := fmt.Sprintf("%s/runtime/restic --repo %[2]s/plain --password-file %[2]s/password --cache-dir %[2]s/cache", filepath.Dir(*program), dir)
 	// restic calibrates the cost of a new key by the clock, so both repositories get the same key.
 	run(b, fmt.Sprintf("%s init && cp -a %[2]s/plain %[2]s/own", restic, dir))
+	disk := olddisk.Disk{Image: dir + "/volumes.img", Dir: dir + "/root/volumes"}
+	testkit.Must(b, disk.Create(b.Context()))
+	b.Cleanup(func() { run(b, "umount "+disk.Dir) })
 	// With appendOnly, "backup --now" does the work of an hourly run, which applies no retention either.
 	holdfast, data := startWithClaim(b, dir, fmt.Sprintf("repository: %[1]s/own, passwordFile: %[1]s/password, appendOnly: true", dir))
 
@@ -57,6 +61,9 @@ func BenchmarkSmallFiles(b *testing.B) {
 			name, ownCPU.Seconds(), plainCPU.Seconds(), ownCPU.Seconds()/plainCPU.Seconds(), ownMemory>>20, plainMemory>>20)
 	}
 	write(*smallFiles)
+	run(b, holdfast+" down")
+	testkit.Must(b, disk.Age(b.Context()))
+	run(b, holdfast+" up --detach --config "+dir+"/node.yaml && "+serves(holdfast))
 	compare("the first")
 	write(1)
 	compare("one file has changed")
