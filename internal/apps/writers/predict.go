@@ -53,8 +53,8 @@ func Conflicts(declared *Declarations, running map[workload.Key][]*v1.Pod, dirs 
 	}
 
 	var conflicts []Conflict
-	for _, s := range p.workloads {
-		conflicts = append(conflicts, p.copies(s, p.workloads)...)
+	for i, others := range p.duplicatePairs() {
+		conflicts = append(conflicts, p.copies(p.workloads[i], others)...)
 	}
 	return conflicts
 }
@@ -71,9 +71,11 @@ func Predict(docs []manifest.Document) []health.Problem {
 	p.locateClaims()
 
 	var warnings []health.Problem
-	for i, s := range p.workloads {
+	for i, others := range p.duplicatePairs() {
+		s := p.workloads[i]
 		d := byKey[s.key]
-		copies := p.copies(s, p.workloads[:i])
+		earlier := slices.DeleteFunc(others, func(j int) bool { return j > i })
+		copies := p.copies(s, earlier)
 		exclusive, multiWriter := p.dataOfReplicas(s)
 		switch {
 		case len(copies) > 0:
@@ -106,7 +108,7 @@ type prediction struct {
 type predictedWorkload struct {
 	podSet
 	release types.NamespacedName
-	// allPrograms caches [podSet.programs], because each workload is compared with all others.
+	// allPrograms caches [podSet.programs].
 	allPrograms []poddata.Program
 }
 
@@ -154,10 +156,20 @@ func (p *prediction) locateClaims() {
 	}
 }
 
+// duplicatePairs returns, for each workload, the indexes of the others that run one of its programs on the same data.
+func (p *prediction) duplicatePairs() [][]int {
+	lists := make([][]poddata.Program, len(p.workloads))
+	for i, s := range p.workloads {
+		lists[i] = s.allPrograms
+	}
+	return p.dirs.DuplicatePairs(lists)
+}
+
 // copies returns a conflict for each of the others that runs a program of s on the same data; see [facts.checkCopy].
-func (p *prediction) copies(s predictedWorkload, others []predictedWorkload) []Conflict {
+func (p *prediction) copies(s predictedWorkload, others []int) []Conflict {
 	var conflicts []Conflict
-	for _, other := range others {
+	for _, i := range others {
+		other := p.workloads[i]
 		sameChart := s.release.Name != "" && s.release == other.release
 		if other.key == s.key || sameChart {
 			continue

@@ -1,6 +1,7 @@
 package writers
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -70,5 +71,20 @@ func TestConflicts(t *testing.T) {
 		if got := Conflicts(declared, nil, nil); len(got) != tc.want {
 			t.Errorf("%s: got %v, want %d conflicts", name, got, tc.want)
 		}
+	}
+}
+
+func TestPredictIsLinear(t *testing.T) {
+	allocations := func(workloads int) float64 {
+		var texts []string
+		for i := range workloads {
+			name := fmt.Sprint("db", i)
+			texts = append(texts, database(name, []string{"claimName: data", "claimName: " + name}))
+		}
+		docs := parse(t, texts...)
+		return testing.AllocsPerRun(1, func() { Predict(docs) })
+	}
+	if few, many := allocations(20), allocations(200); many > 12*few {
+		t.Errorf("got %v allocations for 200 workloads, and %v for 20", many, few)
 	}
 }

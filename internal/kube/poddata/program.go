@@ -3,10 +3,12 @@ package poddata
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
@@ -57,15 +59,7 @@ func Programs(namespace string, spec *corev1.PodSpec) []Program {
 // Duplicates returns the programs of a that b runs too: the same image, in any version, with the same
 // command and arguments on the same data.
 func (d Directories) Duplicates(a, b []Program) []Program {
-	data := map[Identity][]Location{}
-	for _, p := range b {
-		data[p.Identity] = append(data[p.Identity], p.Data)
-	}
-	others := map[Identity]trees{}
-	for identity, locations := range data {
-		others[identity] = d.treesOf(locations)
-	}
-
+	others := d.treesByIdentity(b)
 	var duplicates []Program
 	for _, p := range a {
 		if others[p.Identity].overlaps(d.Resolve(p.Data)) {
@@ -73,6 +67,57 @@ func (d Directories) Duplicates(a, b []Program) []Program {
 		}
 	}
 	return duplicates
+}
+
+func (d Directories) treesByIdentity(programs []Program) map[Identity]trees {
+	data := map[Identity][]Location{}
+	for _, p := range programs {
+		data[p.Identity] = append(data[p.Identity], p.Data)
+	}
+	byIdentity := map[Identity]trees{}
+	for identity, locations := range data {
+		byIdentity[identity] = d.treesOf(locations)
+	}
+	return byIdentity
+}
+
+// DuplicatePairs returns, for each list of programs, the sorted indexes of the other lists with which it has
+// [Directories.Duplicates]. It takes no step for the pairs that have none.
+func (d Directories) DuplicatePairs(lists [][]Program) [][]int {
+	type use struct {
+		prefix string
+		list   int
+	}
+	byIdentity := map[Identity][]use{}
+	for i, programs := range lists {
+		for identity, prefixes := range d.treesByIdentity(programs) {
+			for _, prefix := range prefixes {
+				byIdentity[identity] = append(byIdentity[identity], use{prefix, i})
+			}
+		}
+	}
+
+	pairs := make([][]int, len(lists))
+	found := sets.New[[2]int]()
+	for _, uses := range byIdentity {
+		// In this order, the locations inside a directory follow it directly.
+		slices.SortFunc(uses, func(a, b use) int { return strings.Compare(a.prefix, b.prefix) })
+		for i, outer := range uses {
+			for _, inner := range uses[i+1:] {
+				if !strings.HasPrefix(inner.prefix, outer.prefix) {
+					break
+				}
+				found.Insert([2]int{outer.list, inner.list}, [2]int{inner.list, outer.list})
+			}
+		}
+	}
+	for pair := range found {
+		pairs[pair[0]] = append(pairs[pair[0]], pair[1])
+	}
+	for _, others := range pairs {
+		slices.Sort(others)
+	}
+	return pairs
 }
 
 // Repository returns an image's name without its tag and digest.

@@ -1,6 +1,8 @@
 package poddata
 
 import (
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -46,6 +48,33 @@ func TestDuplicates(t *testing.T) {
 	} {
 		if got := dirs.Duplicates(programs(db), programs(tc.other)); (len(got) > 0) != tc.want {
 			t.Errorf("%s: got %v, want a duplicate: %t", name, got, tc.want)
+		}
+	}
+}
+
+func TestDuplicatePairs(t *testing.T) {
+	dirs := Directories{{Namespace: "a", Name: "data"}: "hostPath /srv/db"}
+	locations := []Location{
+		"hostPath /", "hostPath /srv", "hostPath /srv/db", "hostPath /srv/db-2", "hostPath /srv/db/wal", "hostPath /srv/db2",
+		"claim a/data", "claim a/data/wal", "claim a/other", "claim a/other/wal", "claim b/data",
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	lists := make([][]Program, 60)
+	for i := range lists {
+		for range random.IntN(4) {
+			lists[i] = append(lists[i], Program{Identity{byte(random.IntN(3))}, locations[random.IntN(len(locations))]})
+		}
+	}
+
+	for i, got := range dirs.DuplicatePairs(lists) {
+		var want []int
+		for j := range lists {
+			if j != i && len(dirs.Duplicates(lists[i], lists[j])) > 0 {
+				want = append(want, j)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("list %d, %v: got %v, want %v", i, lists[i], got, want)
 		}
 	}
 }
