@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -61,6 +63,10 @@ could not be read.`,
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,
 		Args: withUsageExit(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if os.Getenv("GOGC") == "" {
+				// The default would let a large file take twice the memory that it needs.
+				defer debug.SetGCPercent(debug.SetGCPercent(50))
+			}
 			cfg.Paths = args
 			in := &instance.Instance{Root: g.rootDir}
 			cfg.ManifestDir, cfg.ManifestState = likelyManifestDir(in), in.ManifestState()

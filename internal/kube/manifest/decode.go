@@ -37,6 +37,15 @@ type decoder struct {
 	ignored  []Problem // the problems that a lenient parser accepts
 	// confidential is set if any value of the document may be a secret, whatever its kind.
 	confidential bool
+	positions    *position // see positionsOf
+}
+
+// positionsOf returns the positions of the decoder's document, whose tree is root.
+func (d *decoder) positionsOf(root *value) *position {
+	if d.positions == nil {
+		d.positions = root.positions()
+	}
+	return d.positions
 }
 
 // typeMeta is an object's apiVersion and kind as written.
@@ -131,7 +140,10 @@ func (d *decoder) document(root *value) (Document, bool) {
 
 	written := d.written(root, k)
 	doc := Document{
-		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, ignored: d.ignored, sum: sumOf(written),
+		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, positions: d.positionsOf(root), ignored: d.ignored, sum: sumOf(written),
+	}
+	if k.isCustom() || isEncrypted || d.parser.lenient {
+		doc.root = root
 	}
 	if isEncrypted {
 		written = d.written(plain, k)
@@ -197,7 +209,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 
 	k, problem := d.parser.resolve(apiVersion, name)
 	if problem != nil {
-		line, col := root.locate(problem.Field)
+		line, col := d.positionsOf(root).locate(problem.Field)
 		d.report(line, col, problem.Reason, problem.Field, problem.Message, "", problem.Hint)
 		return Kind{}, false
 	}
@@ -215,7 +227,7 @@ func (d *decoder) identify(root *value) (Kind, bool) {
 		d.key.Name = d.parser.generateName(prefix)
 	}
 	if d.key.Name == "" {
-		line, col := root.locate("metadata.name")
+		line, col := d.positionsOf(root).locate("metadata.name")
 		d.report(line, col, ReasonInvalid, "metadata.name", "required", "", d.nameHint(root))
 		return Kind{}, false
 	}
@@ -308,11 +320,11 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 	hasPathSeparator := strings.ContainsAny(uid, "/\\")
 	isDotName := uid == "." || uid == ".."
 	if hasPathSeparator || isDotName {
-		line, col := root.locate("metadata.uid")
+		line, col := d.positionsOf(root).locate("metadata.uid")
 		d.report(line, col, ReasonInvalid, "metadata.uid", "may not contain a path", "", "remove the field")
 	}
 	if meta.GetDeletionTimestamp() != nil {
-		line, col := root.locate("metadata.deletionTimestamp")
+		line, col := d.positionsOf(root).locate("metadata.deletionTimestamp")
 		d.report(line, col, ReasonInvalid, "metadata.deletionTimestamp", "only the API server may set it", "", "remove the field")
 	}
 	for _, e := range validationErrors(k, obj) {
@@ -320,7 +332,7 @@ func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
 			d.reportDataLimit(k, root)
 			continue
 		}
-		line, col := root.locate(e.Field)
+		line, col := d.positionsOf(root).locate(e.Field)
 		suggestion, hint := advise(e)
 		if d.isConfidential(e.Field) && !strings.HasPrefix(e.Field, "metadata") {
 			withholdValue(e)

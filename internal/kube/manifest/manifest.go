@@ -66,12 +66,13 @@ type Document struct {
 	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root     *value    // source positions; nil for a restored or generated document
-	sources  Sources   // the objects from which a generated document may come
-	traced   bool      // sources is complete; see Sources.Trace
-	original []byte    // see EncryptedFile
-	ignored  []Problem // see Ignored
-	sum      *textSum  // see Sum; may be nil
+	positions *position // nil for a restored or generated document
+	root      *value    // kept only for [Document.Decode], [Document.AsDecoded] and findOriginals
+	sources   Sources   // the objects from which a generated document may come
+	traced    bool      // sources is complete; see Sources.Trace
+	original  []byte    // see EncryptedFile
+	ignored   []Problem // see Ignored
+	sum       *textSum  // see Sum; may be nil
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -99,8 +100,8 @@ func (d Document) Problem(reason Reason, fieldPath, message string, hint shellwo
 		Object: d.Key.object(),
 		Field:  fieldPath, Message: message, Hint: hint,
 	}
-	if d.root != nil {
-		problem.Line, problem.Column = d.root.locate(fieldPath)
+	if d.positions != nil {
+		problem.Line, problem.Column = d.positions.locate(fieldPath)
 	}
 	problem.Origin = d.origin(fieldPath)
 	return problem
@@ -234,7 +235,7 @@ func (p *Parser) ParseGenerated(file string, data []byte, inputs ...[]byte) Resu
 		d := &r.Documents[i]
 		d.File = file
 		d.Line = 1
-		d.root = nil
+		d.positions, d.root = nil, nil
 	}
 	for i := range r.Problems {
 		problem := &r.Problems[i]
@@ -288,7 +289,8 @@ func (p *Parser) read(r *Result, file string, root *value) {
 	if items, inherit, ok := d.list(root); ok {
 		r.addProblems(file, d.problems)
 		r.Lists = append(r.Lists, d.key.Kind)
-		for _, item := range items {
+		for i, item := range items {
+			items[i] = nil // A long list is not in memory both as values and as objects.
 			itemDecoder := decoder{parser: p, file: file, inherit: inherit, ignored: d.ignored}
 			itemDecoder.readObject(r, item)
 			d.ignored = nil // the first item carries the list's warnings

@@ -26,7 +26,7 @@ func (s Settings) Line(field string) int {
 	if s.root == nil {
 		return 1
 	}
-	line, _ := s.root.locate(field)
+	line, _ := s.root.positions().locate(field)
 	return line
 }
 

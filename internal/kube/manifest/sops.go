@@ -61,7 +61,7 @@ func (d *decoder) hasEncryptedType(root *value) bool {
 }
 
 func (d *decoder) reportAt(root *value, path, message string, hint shellword.Remedy) {
-	line, col := root.locate(path)
+	line, col := d.positionsOf(root).locate(path)
 	d.report(line, col, ReasonInvalid, path, message, "", hint)
 }
 

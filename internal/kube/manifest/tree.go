@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -129,35 +130,38 @@ func (v *value) generic() any {
 	return v.data
 }
 
-// locate returns the position of a field path, or of the nearest enclosing value that is present.
-// For a mapping entry it is the position of the key.
-func (v *value) locate(path string) (line, col int) {
-	line = v.line
-	col = v.col
-	for _, step := range pathSteps(path) {
-		switch v.shape {
-		case mapping:
-			i, ok := v.index[step]
-			if !ok {
-				return line, col
-			}
-			line = v.fields[i].line
-			col = v.fields[i].col
-			v = v.fields[i].value
-		case sequence:
-			i, err := strconv.Atoi(step)
-			inRange := 0 <= i && i < len(v.items)
-			if err != nil || !inRange {
-				return line, col
-			}
-			v = v.items[i]
-			line = v.line
-			col = v.col
-		case scalar:
-			return line, col
-		}
+// A position is where a value is written. For a mapping entry it is the position of the key. A valid document
+// keeps its positions instead of its values, which take four times the memory.
+type position struct {
+	step      string // the value's key or index
+	line, col int32
+	below     []position // sorted by step
+}
+
+func newPosition(step string, line, col int, v *value) position {
+	p := position{step, int32(line), int32(col), make([]position, 0, len(v.fields)+len(v.items))}
+	for _, m := range v.fields {
+		p.below = append(p.below, newPosition(m.name, m.line, m.col, m.value))
 	}
-	return line, col
+	for i, item := range v.items {
+		p.below = append(p.below, newPosition(strconv.Itoa(i), item.line, item.col, item))
+	}
+	slices.SortFunc(p.below, func(a, b position) int { return strings.Compare(a.step, b.step) })
+	return p
+}
+
+func (v *value) positions() *position { return new(newPosition("", v.line, v.col, v)) }
+
+// locate returns the position of a field path, or of the nearest enclosing value that is present.
+func (p *position) locate(path string) (line, col int) {
+	for _, step := range pathSteps(path) {
+		i, ok := slices.BinarySearchFunc(p.below, step, func(c position, step string) int { return strings.Compare(c.step, step) })
+		if !ok {
+			break
+		}
+		p = &p.below[i]
+	}
+	return int(p.line), int(p.col)
 }
 
 // pathSteps splits `a.b[0].c[some.key]` into a, b, 0, c, some.key.

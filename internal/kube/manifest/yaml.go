@@ -114,7 +114,7 @@ func (c chunk) tree() (*value, []Problem) {
 		return nil, nil
 	}
 
-	b := yamlBuilder{line: c.line, anyTag: c.anyTag}
+	b := yamlBuilder{line: c.line, anyTag: c.anyTag, consume: true}
 	v := b.value(doc.Content[0], 0)
 	return v, b.problems
 }
@@ -220,6 +220,7 @@ func (c chunk) syntaxProblem(err error) Problem {
 type yamlBuilder struct {
 	line     int          // number of preceding lines in the file
 	anyTag   bool         // see chunk.anyTag
+	consume  bool         // remove the items of sequences once they are built, so that a long List is not in memory twice
 	open     []*yaml.Node // anchors whose value is being built
 	inAlias  int          // depth of alias expansion
 	aliased  int          // values built inside aliases
@@ -260,8 +261,11 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 		b.members(v, n, depth)
 	case yaml.SequenceNode:
 		v.shape = sequence
-		for _, c := range n.Content {
+		for i, c := range n.Content {
 			v.items = append(v.items, b.value(c, depth+1))
+			if b.consume && len(b.open) == 0 { // An alias may visit the content of an anchor again.
+				n.Content[i] = nil
+			}
 		}
 	case yaml.ScalarNode:
 		b.scalar(v, n)

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"runtime"
 	"strings"
 	"testing"
 
@@ -37,5 +38,38 @@ func TestAliasesOfALongString(t *testing.T) {
 	text := "a: &a " + strings.Repeat("x", 20<<10) + "\nb: [" + strings.Repeat("*a,", 1000) + "]\n"
 	if problems := CheckSyntax("a.yaml", []byte(text)); len(problems) != 1 || !strings.Contains(problems[0].Message, "aliases") {
 		t.Errorf("got %v, want the limit of aliases", problems)
+	}
+}
+
+func TestAliasOfASequence(t *testing.T) {
+	const text = `{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {
+  initContainers: [{name: first, image: a, env: &env [{name: A}], args: [&arg b]}],
+  containers: [{name: second, image: a, env: *env, args: [*arg]}]}}`
+	r := New().Parse("a.yaml", []byte(text))
+	if len(r.Documents) != 1 {
+		t.Fatal(r.Problems)
+	}
+	if c := r.Documents[0].Object.(*corev1.Pod).Spec.Containers[0]; c.Env[0].Name != "A" || c.Args[0] != "b" {
+		t.Errorf("got the variables %v and the arguments %q", c.Env, c.Args)
+	}
+}
+
+func TestMemoryOfAList(t *testing.T) {
+	const items, values = 100, 200
+	item := "- {apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c, image: a, args: [" + strings.Repeat("a,", values) + "]}]}}\n"
+	data := []byte("apiVersion: v1\nkind: List\nitems:\n" + strings.Repeat(item, items))
+	liveBytes := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	p := New()
+
+	before := liveBytes()
+	r := p.Parse("a.yaml", data)
+	got := (liveBytes() - before) / (items * values)
+	if len(r.Documents) != items || got > 150 {
+		t.Errorf("got %d documents that keep %d bytes for each value, want %d and at most 150", len(r.Documents), got, items)
 	}
 }
