@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	password      = "bench"
 	filesPerClaim = 20
 	// listBytes is the size of the List for each application of the node.
 	listBytes = 75_000
@@ -15,7 +16,7 @@ const (
 // inputs returns the files that the cases use, by path.
 func inputs(o options) map[string]string {
 	random := rand.New(rand.NewPCG(o.Seed, 0))
-	files := map[string]string{"node.yaml": settings, "password": "bench", "job.yaml": job, "mover.yaml": mover}
+	files := map[string]string{"node.yaml": settings, "password": password, "job.yaml": job, "mover.yaml": mover}
 	for i := range filesPerClaim {
 		files[fmt.Sprint("files/", i)] = randomText(random, 1<<10)
 	}

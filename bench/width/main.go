@@ -12,6 +12,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -33,9 +34,10 @@ const (
 	optionsVariable = "HOLDFAST_BENCH_WIDTH"
 )
 
-// options are the command's flags.
+// options are the command's flags, and the empty Repository that each node copies.
 type options struct {
 	Bin, Cases, Profiles string
+	Repository           string
 	Size, Replicas       int
 	Seed                 uint64
 }
@@ -57,7 +59,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context) error {
+func run(ctx context.Context) (err error) {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	var o options
@@ -85,6 +87,17 @@ func run(ctx context.Context) error {
 	})
 	if err != nil {
 		return err
+	}
+
+	// restic calibrates the cost of a new key by the clock, so both nodes get a copy of one repository.
+	if o.Repository, err = os.MkdirTemp("/var/tmp", "holdfast-bench-"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(o.Repository)) }()
+	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(o.Bin), "runtime/restic"), "init", "--no-cache", "--repo", o.Repository)
+	cmd.Env = []string{"RESTIC_PASSWORD=" + password}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("create a repository: %w\n%s", err, out)
 	}
 
 	usual, err := measureIsolated(ctx, o, o.Size, "")

@@ -72,7 +72,10 @@ func startNode(ctx context.Context, o options) error {
 	if err := volumesDisk().Create(ctx); err != nil {
 		return err
 	}
-	// The first backup creates and checks the repository. Under the name kubectl, the proxy does not count as the agent.
+	if err := os.CopyFS("/var/lib/repository", os.DirFS(o.Repository)); err != nil {
+		return err
+	}
+	// The first backup checks the repository. Under the name kubectl, the proxy does not count as the agent.
 	return script(`mv password /var/lib; ` + upCommand + `; holdfast backup --now
 ln -s "$(command -v holdfast)" kubectl; ./kubectl proxy >proxy.log 2>&1 &
 until grep -qs Starting proxy.log; do kill -0 $!; sleep 0.1; done`)(ctx)
