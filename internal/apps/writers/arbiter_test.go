@@ -1,6 +1,7 @@
 package writers
 
 import (
+	"fmt"
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
@@ -393,5 +394,26 @@ func TestPodOfAnotherNamespaceIsNoCopy(t *testing.T) {
 
 			n.want(next, starts)
 		})
+	}
+}
+
+func TestWarningsAreLinear(t *testing.T) {
+	allocations := func(count int) float64 {
+		n := newNode(t)
+		var pods []*v1.Pod
+		for i := range count {
+			name := fmt.Sprint("db", i)
+			n.write(database(name, []string{"claimName: data", "claimName: " + name}))
+			pod := n.pod(name + "-0").Pod
+			pod.Status.ContainerStatuses = []v1.ContainerStatus{{State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}}
+			pods = append(pods, pod)
+		}
+		return testing.AllocsPerRun(1, func() {
+			_, err := n.arbiter.Warnings(t.Context(), &workloads.Objects{}, pods)
+			testkit.Must(t, err)
+		})
+	}
+	if few, many := allocations(10), allocations(100); many > 12*few {
+		t.Errorf("got %v allocations for 100 pods, and %v for 10", many, few)
 	}
 }

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -52,35 +50,31 @@ func excessReplicas(all []*appsv1.StatefulSet) (warnings []health.Problem) {
 func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod) ([]health.Problem, error) {
 	var running []succession.Writer
 	var programs [][]poddata.Program
-	var identities []sets.Set[poddata.Identity]
 	for _, pod := range pods {
 		// After a restore, a pod that waits may still have the phase Running.
 		runs := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s v1.ContainerStatus) bool { return s.State.Running != nil })
 		if runs && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && pod.DeletionTimestamp == nil {
 			w := succession.WriterOf(pod)
 			running = append(running, w)
-			own := w.Programs()
-			programs = append(programs, own)
-			identities = append(identities, identitiesOf(own))
+			programs = append(programs, w.Programs())
 		}
 	}
 
 	// Most nodes have no two pods with the same program, and never list their volumes for this.
-	directories := sync.OnceValues(func() (poddata.Directories, error) { return a.Directories(ctx) })
+	if !shareAnIdentity(programs) {
+		return nil, nil
+	}
+	dirs, err := a.Directories(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	reported := map[workload.Key]bool{}
 	var warnings []health.Problem
-	for i, w := range running {
-		for j, other := range running {
-			isAlike := slices.ContainsFunc(programs[i], func(p poddata.Program) bool { return identities[j].Has(p.Identity) })
-			if i == j || reported[w.Workload] || !isAlike {
-				continue
-			}
-			dirs, err := directories()
-			if err != nil {
-				return warnings, err
-			}
-			same := dirs.Duplicates(programs[i], programs[j])
-			if len(same) == 0 || !a.concerns(other, w, dirs) {
+	for i, others := range dirs.DuplicatePairs(programs) {
+		for _, j := range others {
+			w, other := running[i], running[j]
+			if reported[w.Workload] || !a.concerns(other, w, dirs) {
 				continue
 			}
 			needsWarning, err := r.needsWarning(ctx, w, other)
@@ -89,6 +83,7 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 			}
 			if needsWarning {
 				reported[w.Workload] = true
+				same := dirs.Duplicates(programs[i], programs[j])
 				warnings = append(warnings, health.Problem{
 					Code: health.RolloutSharesData, Severity: health.Warning, Object: health.Pod(w.Pod.Namespace, w.Name),
 					Message: fmt.Sprintf("pods %s and %s run the same program on %s, and %s", w.Name, other.Name, same[0].Data, danger),
@@ -100,12 +95,18 @@ func (a *Arbiter) runningWarnings(ctx context.Context, r reader, pods []*v1.Pod)
 	return warnings, nil
 }
 
-func identitiesOf(programs []poddata.Program) sets.Set[poddata.Identity] {
-	identities := sets.New[poddata.Identity]()
-	for _, p := range programs {
-		identities.Insert(p.Identity)
+// shareAnIdentity reports whether two of the lists have programs with the same identity.
+func shareAnIdentity(lists [][]poddata.Program) bool {
+	last := map[poddata.Identity]int{}
+	for i, programs := range lists {
+		for _, p := range programs {
+			if j, ok := last[p.Identity]; ok && j != i {
+				return true
+			}
+			last[p.Identity] = i
+		}
 	}
-	return identities
+	return false
 }
 
 // needsWarning reports whether to warn of two pods that run the same program on the same data.
