@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -89,6 +90,24 @@ func Containers() []Container { return new(ContainerCache).List() }
 // for use, and is safe for concurrent use.
 type ContainerCache struct {
 	known sync.Map // of Container, by process and mount namespace
+	last  atomic.Pointer[listing]
+}
+
+type listing struct {
+	containers []Container
+	at         time.Time
+}
+
+// Recent is List for a caller that needs no container which has started within the last second. It spares
+// most searches of the processes. The result must not be modified.
+func (cache *ContainerCache) Recent() []Container {
+	if last := cache.last.Load(); last != nil && time.Since(last.at) < maxTableAge {
+		return last.containers
+	}
+	now := time.Now()
+	containers := cache.List()
+	cache.last.Store(&listing{containers, now})
+	return containers
 }
 
 // List is [Containers], except that a container's mounts may be a second old. It finds each new container immediately.

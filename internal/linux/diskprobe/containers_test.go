@@ -1,6 +1,10 @@
 package diskprobe
 
-import "testing"
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
 
 func TestWritableMount(t *testing.T) {
 	// The host has its system on 8:1, and a disk with the directory /srv/db on 8:17.
@@ -51,4 +55,19 @@ func TestPodOfCgroup(t *testing.T) {
 			t.Errorf("%q: got %q, want %q", cgroups, got, want)
 		}
 	}
+}
+
+func TestRecentContainers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cache ContainerCache
+		cache.Recent()
+		first := cache.last.Load()
+		if cache.Recent(); cache.last.Load() != first {
+			t.Error("the processes were searched again immediately")
+		}
+		time.Sleep(maxTableAge)
+		if cache.Recent(); cache.last.Load() == first {
+			t.Error("the processes were not searched again after a second")
+		}
+	})
 }

@@ -91,7 +91,8 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 	}
 
 	mounts := s.mounts()
-	containers := sync.OnceValue(s.containers.List)
+	// Only the containers of podMounts count, and those were running before the first list.
+	containers := sync.OnceValue(s.containers.Recent)
 	var writers []diskprobe.Container
 	for name, given := range s.podMounts {
 		source := dir

@@ -116,6 +116,7 @@ func (s *Session) SetObjects(objects ...Objects) {
 	s.volumes = nil
 	s.stores = objects
 	s.podMounts = PodMounts{}
+	s.containers = &diskprobe.ContainerCache{}
 	for _, o := range objects {
 		volumes, _ := o.List()
 		s.volumes = append(s.volumes, volumes...)
