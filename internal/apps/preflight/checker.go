@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
-// Config is what any process on the node's host can provide. All fields are required, and so is
+// Config is what any process on the node's host can provide. All fields but Snapshot are required, and so is
 // [rollout.Cluster.PortConflicts]: no check is skipped for a function that is nil.
 type Config struct {
 	Instance *instance.Instance
@@ -26,6 +26,8 @@ type Config struct {
 	DryRun func(ctx context.Context, edits []manifest.Edit) ([]applier.Rejection, error)
 	// DryRunPod returns a pod as the API would admit it from a controller's service account.
 	DryRunPod func(ctx context.Context, controller string, pod *v1.Pod) (*v1.Pod, error)
+	// Snapshot, if set, serves all checks. Otherwise each check reads the workloads again.
+	Snapshot *rollout.Snapshot
 }
 
 // An Agent provides the facts that only the process of the node has. Its methods are called concurrently.

@@ -29,6 +29,9 @@ func (r *run) checkDataWaits(ctx context.Context) error {
 	before, after := r.declarations()
 	running := r.undeclaredPods()
 	conflicts := writers.Conflicts(after, running, dirs)
+	if len(conflicts) == 0 {
+		return nil
+	}
 
 	for _, next := range r.interrupted {
 		key := rollout.WorkloadKey(next.doc.Key)

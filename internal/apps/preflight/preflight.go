@@ -177,7 +177,7 @@ func (c *Checker) Check(ctx context.Context, request Request) (_ Findings, err e
 	}
 
 	if !r.First {
-		if r.snapshot, err = c.Cluster.Snapshot(ctx); err != nil {
+		if r.snapshot, err = c.readSnapshot(ctx); err != nil {
 			return r.found, err
 		}
 		r.found.Images = slices.DeleteFunc(r.Images(), func(image rollout.Image) bool { return !r.snapshot.WouldRun(image.Document) })
@@ -203,6 +203,13 @@ func (c *Checker) Check(ctx context.Context, request Request) (_ Findings, err e
 		}
 	}
 	return r.found, nil
+}
+
+func (c *Checker) readSnapshot(ctx context.Context) (*rollout.Snapshot, error) {
+	if c.Snapshot != nil {
+		return c.Snapshot, nil
+	}
+	return c.Cluster.Snapshot(ctx)
 }
 
 // checkData holds an edit that would start a program without its data.

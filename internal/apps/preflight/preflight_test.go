@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/client-go/kubernetes/fake"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestOrderOfChecks runs edits with several problems. Their outcomes must not depend on the order within a stage.
@@ -84,6 +86,22 @@ func TestOrderOfChecks(t *testing.T) {
 		swapped[i], swapped[i+1] = swapped[i+1], swapped[i]
 		if cmp.Equal(outcomes(swapped), want) {
 			t.Errorf("no edit shows that stage %d must precede stage %d", i, i+1)
+		}
+	}
+}
+
+func TestSharedSnapshot(t *testing.T) {
+	r := edit(t, recreated("db", "500m", ""), recreated("db", "3", ""))
+	n := servingNode(r.Before...)
+	n.wantHold(t, r, "db: a pod requests 3")
+	var err error
+	n.Snapshot, err = n.Cluster.Snapshot(t.Context())
+	testkit.Must(t, err)
+
+	n.wantHold(t, r, "db: a pod requests 3")
+	for _, action := range n.Cluster.Client.(*fake.Clientset).Actions() {
+		if action.Matches("list", "pods") {
+			t.Error("the check has listed the pods again")
 		}
 	}
 }

@@ -69,9 +69,8 @@ func (r *run) checkReplacements(ctx context.Context) error {
 	for _, d := range r.Whole.Removed() {
 		all = r.withForeign(all, d, 0)
 	}
-	growing := Growing(r.Whole)
 	for _, e := range r.Whole.Changed() {
-		if _, grows := rollout.Find(growing, e.New.Key); !grows {
+		if !grows(e.Old, e.New) {
 			all = r.withForeign(all, e.New, rollout.ReplicasOf(e.New))
 		}
 	}
@@ -115,14 +114,18 @@ func (r *run) withForeign(all []*replacement, d manifest.Document, replicas int3
 func Growing(e rollout.Edit) []manifest.Document {
 	return slices.DeleteFunc(slices.Clone(e.After), func(d manifest.Document) bool {
 		old, _ := rollout.Find(e.Before, d.Key)
-		before := requestsOf(old)
-		for name, request := range requestsOf(d) {
-			if request.Cmp(before[name]) > 0 || rollout.ReplicasOf(d) > rollout.ReplicasOf(old) {
-				return false
-			}
-		}
-		return true
+		return !grows(old, d)
 	})
+}
+
+func grows(old, d manifest.Document) bool {
+	before := requestsOf(old)
+	for name, request := range requestsOf(d) {
+		if request.Cmp(before[name]) > 0 || rollout.ReplicasOf(d) > rollout.ReplicasOf(old) {
+			return true
+		}
+	}
+	return false
 }
 
 // replacements returns the workloads that an edit adds, scales or restarts, and those that it removes before its trial.

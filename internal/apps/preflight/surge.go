@@ -17,6 +17,9 @@ import (
 // checkSurges holds an edit whose rollout would never begin, because the node has too little capacity for a new pod
 // next to the pods that serve.
 func (r *run) checkSurges(objects binder.Objects, all []*replacement) {
+	if !slices.ContainsFunc(all, func(next *replacement) bool { return next.surges }) {
+		return
+	}
 	misfits := placeSurges(r.preview(objects), all)
 	for _, next := range all {
 		misfit := misfits[next]

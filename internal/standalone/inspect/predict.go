@@ -1,9 +1,13 @@
 package inspect
 
 import (
+	"bytes"
 	"context"
+	"io"
 	"log/slog"
+	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -31,6 +35,7 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 		return nil, err
 	}
 	api.Timeout = time.Minute
+	api.Wrap(func(next http.RoundTripper) http.RoundTripper { return &responseCache{next: next} })
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {
 		return nil, err
@@ -51,11 +56,49 @@ func predict(ctx context.Context, in *instance.Instance, settings nodeconfig.Con
 			return client.CoreV1().Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		},
 	}
+	if checks.Snapshot, err = checks.Cluster.Snapshot(ctx); err != nil {
+		return nil, err
+	}
 	records, err := apps.SavedRecords(in.Path("state"), apikinds.NewParser())
 	if err != nil {
 		return nil, err
 	}
 	return apps.Predict(ctx, checks, records, applied, p.onNode(), others, p.after.Roots...)
+}
+
+// A responseCache is a transport that sends each GET request once, because the checks of every application list the
+// same objects. It must not be used for watches.
+type responseCache struct {
+	next  http.RoundTripper
+	known sync.Map // of cachedResponse, by URL and accepted types
+}
+
+type cachedResponse struct {
+	header http.Header
+	body   []byte
+}
+
+func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodGet {
+		return c.next.RoundTrip(r)
+	}
+	key := r.URL.String() + " " + r.Header.Get("Accept")
+	known, ok := c.known.Load(key)
+	if !ok {
+		response, err := c.next.RoundTrip(r)
+		if err != nil || response.StatusCode != http.StatusOK {
+			return response, err
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if err != nil {
+			return nil, err
+		}
+		known = cachedResponse{response.Header, body}
+		c.known.Store(key, known)
+	}
+	cached := known.(cachedResponse)
+	return &http.Response{StatusCode: http.StatusOK, Header: cached.header.Clone(), Body: io.NopCloser(bytes.NewReader(cached.body)), Request: r}, nil
 }
 
 // splitReplaced splits the applied documents into those that docs replace, and the others. docs replace the
