@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -103,5 +104,28 @@ func TestSharedSnapshot(t *testing.T) {
 		if action.Matches("list", "pods") {
 			t.Error("the check has listed the pods again")
 		}
+	}
+}
+
+func TestOtherEditsOfAPreview(t *testing.T) {
+	other := parse(t, recreated("other", "1", ""))
+	r := edit(t, recreated("db", "500m", ""), recreated("db", "1500m", ""))
+	n := servingNode(slices.Concat(r.Before, other)...)
+	n.wantHold(t, r, "db: would not fit")
+	r.Whole = rollout.Edit{Before: slices.Concat(r.Before, other), After: r.After}
+	n.wantHold(t, r, "")
+
+	t.Log("an edit that fits by itself does not play the others")
+	r = edit(t, recreated("db", "500m", ""), recreated("db", "600m", ""))
+	alone := testing.AllocsPerRun(1, func() { n.check(t, r) })
+	const others = 200
+	var texts []string
+	for i := range others {
+		texts = append(texts, recreated(fmt.Sprint("app", i), "22m", ""))
+	}
+	all := strings.Join(texts, "\n---\n")
+	r.Whole = rollout.Edit{Before: parse(t, all), After: parse(t, strings.ReplaceAll(all, "22m", "11m"))}
+	if got := testing.AllocsPerRun(1, func() { n.check(t, r) }); got > alone+5*others {
+		t.Errorf("got %v allocations among %d edits, and %v alone", got, others, alone)
 	}
 }

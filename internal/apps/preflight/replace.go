@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
 )
 
 // An edit that stops a serving pod first is held if the node knows that the new pod would not be admitted
@@ -65,7 +66,21 @@ func (r *run) checkReplacements(ctx context.Context) error {
 		}
 	}
 
+	if len(r.snapshot.Nodes()) == 0 {
+		return nil
+	}
+	objects, err := r.binderObjects(ctx)
+	if err != nil {
+		return fmt.Errorf("read the volumes and namespaces: %w", err)
+	}
+	known := len(r.found.holds)
+	err = r.checkCapacity(ctx, objects, all)
+	if err != nil || len(r.found.holds) == known || len(r.Whole.Before) == 0 {
+		return err
+	}
+
 	// The node would hold the edit only until the other edits have made room.
+	r.found.holds = r.found.holds[:known]
 	for _, d := range r.Whole.Removed() {
 		all = r.withForeign(all, d, 0)
 	}
@@ -74,13 +89,11 @@ func (r *run) checkReplacements(ctx context.Context) error {
 			all = r.withForeign(all, e.New, rollout.ReplicasOf(e.New))
 		}
 	}
-	if len(r.snapshot.Nodes()) == 0 {
-		return nil
-	}
-	objects, err := r.binderObjects(ctx)
-	if err != nil {
-		return fmt.Errorf("read the volumes and namespaces: %w", err)
-	}
+	return r.checkCapacity(ctx, objects, all)
+}
+
+// checkCapacity holds an edit whose new pods would not fit the node.
+func (r *run) checkCapacity(ctx context.Context, objects binder.Objects, all []*replacement) error {
 	r.checkSurges(objects, all)
 	if err := r.checkFit(ctx, objects, all); err != nil || len(r.found.holds) > 0 {
 		return err
