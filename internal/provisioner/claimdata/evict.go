@@ -82,9 +82,9 @@ func evictionNote(e undolog.Entry, claim string) string {
 func (p *Plan) notePoolErasures(demands []demand, expected map[diskID]int64) {
 	noted := map[diskID]bool{}
 	for _, d := range demands {
-		reserve, hasTrash := p.session.trashReserve(d.disk)
 		bytes := expected[d.disk.id]
-		if hasTrash && bytes > 0 && d.disk.available-bytes < reserve && !noted[d.disk.id] {
+		isTight := bytes > 0 && d.disk.available-bytes < p.session.trashReserve(d.disk)
+		if isTight && !noted[d.disk.id] && p.session.poolsHaveTrash(d.disk) {
 			noted[d.disk.id] = true
 			d.change.noteTrashErasure(`to make room, the node will ERASE volumes that "holdfast disks" lists as trash on its disk`)
 		}

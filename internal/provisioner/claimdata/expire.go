@@ -165,16 +165,14 @@ func (g *Gate) isNearlyFull(dir string) bool {
 	if err != nil || (d.available >= g.ownTrashReserve(d) && !d.lacksInodes) {
 		return false
 	}
-	reserve, hasTrash := g.trashReserve(d)
-	poolYields := hasTrash && (d.available < reserve || d.lacksInodes)
+	poolYields := (d.available < g.trashReserve(d) || d.lacksInodes) && g.poolsHaveTrash(d)
 	return !poolYields
 }
 
 // ownTrashReserve is trashReserve for a trash outside the pools. Only the node's own disk has an eviction threshold.
 func (g *Gate) ownTrashReserve(d disk) int64 {
 	if root, err := diskOf(g.cfg.Owner.Root); err == nil && root.id == d.id {
-		reserve, _ := g.trashReserve(d)
-		return reserve
+		return g.trashReserve(d)
 	}
 	return min(d.size/20, maxDataDiskReserve)
 }

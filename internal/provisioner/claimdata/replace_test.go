@@ -2,6 +2,7 @@ package claimdata
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -496,5 +497,23 @@ func TestFailedRestoreLeavesLostDirectoryLost(t *testing.T) {
 	wantError(t, n.restore(a, Reject, v), "bad checksum")
 	if _, err := os.Stat(n.path("srv")); err == nil {
 		t.Error("the directory was created")
+	}
+}
+
+func TestPlanIsLinear(t *testing.T) {
+	allocations := func(count int) float64 {
+		n := newTestNode(t)
+		var volumes []*Volume
+		for i := range count {
+			volumes = append(volumes, n.directory(fmt.Sprint("db", i), oldFiles()))
+		}
+		s, targets := n.open(SessionConfig{}), archiveOf(volumes...).targets(volumes...)
+		return testing.AllocsPerRun(1, func() {
+			_, err := s.Plan(t.Context(), targets, PlanOptions{Conflict: Overwrite})
+			testkit.Must(t, err)
+		})
+	}
+	if few, many := allocations(4), allocations(40); many > 12*few {
+		t.Errorf("got %v allocations for 40 volumes, and %v for 4", many, few)
 	}
 }

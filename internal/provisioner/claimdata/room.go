@@ -93,16 +93,19 @@ func nearestExisting(path string) string {
 	return path
 }
 
-// trashReserve returns the available bytes below which the node erases the trash on a disk, and
-// whether the trash there contains anything.
-func (g *Gate) trashReserve(d disk) (reserve int64, hasTrash bool) {
+// trashReserve returns the available bytes below which the node erases the trash on a disk.
+func (g *Gate) trashReserve(d disk) int64 {
+	return ondemand.TrashReserve(d.size, g.cfg.EvictionThreshold)
+}
+
+// poolsHaveTrash reports whether the trash of the pools on a disk contains anything. It reads all their volumes.
+func (g *Gate) poolsHaveTrash(d disk) bool {
 	pools := slices.DeleteFunc(g.poolsNear(d.dir), func(pool dirpool.Pool) bool {
 		other, err := diskOf(string(pool))
 		return err != nil || other.id != d.id
 	})
 	entries, _ := g.entries(pools) // an unreadable pool has no trash to protect
-	hasTrash = slices.ContainsFunc(entries, func(e poolEntry) bool { return e.deleted })
-	return ondemand.TrashReserve(d.size, g.cfg.EvictionThreshold), hasTrash
+	return slices.ContainsFunc(entries, func(e poolEntry) bool { return e.deleted })
 }
 
 // TrashReserve returns the bytes that a file in dir must leave free, including those that are reserved
@@ -112,7 +115,7 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	if err != nil {
 		return 0 // the write reports it
 	}
-	reserve, hasTrash := g.trashReserve(d)
+	reserve, hasTrash := g.trashReserve(d), g.poolsHaveTrash(d)
 	if !hasTrash {
 		reserve = g.ownTrashReserve(d)
 		hasTrash = len(g.trashPaths(topOf(fspath.Real(d.dir)))) > 0
@@ -395,7 +398,7 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 func (g *Gate) erasesEarly(e undolog.Entry, d disk, written int64) bool {
 	reserve := g.ownTrashReserve(d)
 	if e.Pool != "" {
-		reserve, _ = g.trashReserve(d)
+		reserve = g.trashReserve(d)
 	}
 	return d.lacksInodes || d.available-written < reserve
 }

@@ -117,8 +117,8 @@ func (g *Gate) SpareSpace(dir string) (int64, error) {
 		return 0, err
 	}
 	margin := d.size / 100
-	if reserve, hasTrash := g.trashReserve(d); hasTrash {
-		return max(d.available-reserve-margin, 0), nil
+	if g.poolsHaveTrash(d) {
+		return max(d.available-g.trashReserve(d)-margin, 0), nil
 	}
 	threshold := d.size / 10
 	if g.cfg.EvictionThreshold != nil {
