@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
@@ -59,6 +60,8 @@ type application struct {
 	reviewAt time.Time
 	// waived is the digest of a source that the owner has asked to apply without its data, until its check begins.
 	waived string
+	// movePlans counts the running calls of PlanMove. No change is applied meanwhile.
+	movePlans atomic.Int32
 
 	// run says whether the workloads may run. Each of the fields below it belongs to some of its states.
 	run runState
@@ -165,6 +168,9 @@ func (c *Controller) facts(a *application) revision.Facts {
 		Verdict:   a.verdict,
 		Applied:   a.applied,
 		Automatic: c.cfg.Automatic,
+	}
+	if f.Forward == revision.CheckPassed && a.movePlans.Load() > 0 {
+		f.Forward = revision.CheckRunning
 	}
 	if a.source != nil {
 		f.Invalid = len(a.source.Invalid) > 0

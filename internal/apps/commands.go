@@ -126,8 +126,8 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 	return c.Applications(), err
 }
 
-// RollBack returns an application to a good revision, whatever has happened to its data. If that would take a
-// working application back to a volume that it has left, the owner must name the revision.
+// RollBack returns an application to a good revision, whatever has happened to its data. If that would take the
+// application back to a volume that lacks its latest writes, the owner must name the revision.
 func (c *Controller) RollBack(ctx context.Context, name string, number int) (int, error) {
 	var p plan
 	var r preflight.Request
@@ -161,7 +161,8 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		}
 		return 0, newRejectedError(name, problem)
 	}
-	if s := datacheck.Switches(p.edit); len(s) > 0 && number == 0 && !r.History.HasFailed {
+	isCurrent := func(s datacheck.Switch) bool { return r.History.HasFailed && !slices.Contains(r.History.Awaited, s.To) }
+	if s := slices.DeleteFunc(datacheck.Switches(p.edit), isCurrent); len(s) > 0 && number == 0 {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
 			`to return to that older data, run %q`, name, p.to.Number, s[0].To, s[0].From, shellword.Command("holdfast rollback", name, strconv.Itoa(p.to.Number)))
 	}

@@ -24,13 +24,27 @@ import (
 
 // PlanMove returns the copies that the pending edit needs. It runs the edit's other checks and pulls its images, so
 // that the application is not stopped for a copy that would release nothing.
+//
+// The call shows that the owner wants the data in the new volumes. So the edit waits for that from now on, even if
+// those volumes have files, and even if the call fails.
 func (c *Controller) PlanMove(ctx context.Context, name string) ([]control.Move, error) {
+	var plans *atomic.Int32
+	err := c.read(ctx, name, func(a *application) {
+		plans = &a.movePlans
+		plans.Add(1)
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer c.wake.Notify()
+	defer plans.Add(-1)
+
 	if err := c.awaitFiles(ctx, name); err != nil {
 		return nil, err
 	}
 	var p plan
 	var r preflight.Request
-	err := c.with(ctx, name, func(_ context.Context, a *application) error {
+	err = c.with(ctx, name, func(_ context.Context, a *application) error {
 		switch facts := c.facts(a); {
 		case facts.Source == "":
 			return errNoSource
@@ -47,6 +61,11 @@ func (c *Controller) PlanMove(ctx context.Context, name string) ([]control.Move,
 
 	r.History.PlansMove = true
 	found := c.evaluate(ctx, &p, r, new(atomic.Bool))
+	moves := found.Data.Move.Moves
+	if err := c.awaitCopies(ctx, name, moves); err != nil {
+		return nil, err
+	}
+
 	// The stop deletes the workloads, which ends a hold for their immutable fields.
 	immutable := found.Immutable()
 	endsAtStop := len(immutable) > 0 && !slices.ContainsFunc(immutable, func(key manifest.Key) bool { return !rollout.IsLongRunning(key) })
@@ -56,10 +75,18 @@ func (c *Controller) PlanMove(ctx context.Context, name string) ([]control.Move,
 	if err := found.Data.Move.Check(); err != nil {
 		return nil, fmt.Errorf("application %s is unchanged: %w; see %q", name, err, shellword.Command("holdfast status", name))
 	}
+	return moves, nil
+}
 
-	// The command creates the new claims. An edit that has not been checked yet must not take those for its data.
-	return found.Data.Move.Moves, c.with(ctx, name, func(_ context.Context, a *application) error {
-		a.Data = a.Data.Await(p.awaited)
+// awaitCopies holds the pending edit until the destinations of some moves have their data.
+func (c *Controller) awaitCopies(ctx context.Context, name string, moves []control.Move) error {
+	return c.with(ctx, name, func(_ context.Context, a *application) error {
+		for _, m := range moves {
+			if !a.Data[m.To].Awaited {
+				a.Data = a.Data.Await([]poddata.Location{m.To})
+				drop(&a.forward)
+			}
+		}
 		return nil
 	})
 }

@@ -168,7 +168,9 @@ func (a *application) lastHoldProblems() []health.Problem {
 	for _, p := range a.lastHold.problems {
 		p = a.attribute(p)
 		p.Severity = health.Warning
-		p.Hint = withPreface(shellword.Remedyf("the change was held before the stop, and is checked again when application %s starts", a.name), a.withRename(p.Hint))
+		p.Message = "before the stop, the change was held: " + p.Message
+		start := shellword.Remedyf("if that has been solved since, as by a copy of the data, run %q, which checks the change again", shellword.Command("holdfast start", a.name))
+		p.Hint = withPreface(start, a.withRename(p.Hint))
 		problems = append(problems, p)
 	}
 	return problems

@@ -3,6 +3,7 @@ package apps
 import (
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
 
@@ -26,7 +27,8 @@ func (s *schedule) wakeAt(t time.Time) { s.visitAt = earliest(s.visitAt, t) }
 // isDue reports whether a round must visit the application. The goroutine of a command or a search does not say
 // whose it is when it requests a round, so those make an application due while they last.
 func (a *application) isDue() bool {
-	hasWork := a.request != nil || a.stop != nil || a.search.running != nil
+	awaitsPlanMove := a.forward.state() == revision.CheckPassed
+	hasWork := a.request != nil || a.stop != nil || a.search.running != nil || awaitsPlanMove
 	return !a.isCurrent || hasWork || hasPassed(a.visitAt) || a.isObservationDue()
 }
 

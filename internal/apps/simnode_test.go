@@ -43,10 +43,12 @@ type simPod struct {
 	replicaSet appsv1.ReplicaSet
 	container  v1.ContainerStatus
 	// image is that of the latest run, and doomed is set if that run ends in a crash.
-	image   *simImage
-	doomed  bool
-	crashes int
-	startAt time.Time
+	image  *simImage
+	doomed bool
+	// failsFromNow dooms all later runs of the pod.
+	failsFromNow bool
+	crashes      int
+	startAt      time.Time
 	// mode is the setting that the latest run has read.
 	mode string
 }
@@ -185,7 +187,7 @@ func (a *simApp) startContainer(p *simPod) {
 	}
 	p.image = image
 	p.mode = a.config.Data["MODE"]
-	p.doomed = image.broken || c.Args[0] == wrong || a.config.Data["MODE"] == wrong
+	p.doomed = p.failsFromNow || image.broken || c.Args[0] == wrong || a.config.Data["MODE"] == wrong
 	p.container.ImageID = image.digest
 	p.container.ContainerID = fmt.Sprint(p.Name, "/", p.container.RestartCount)
 	p.Status.Phase = v1.PodRunning

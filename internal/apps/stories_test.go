@@ -95,6 +95,9 @@ func (s *story) do(line string) {
 		s.unlocked(func() { time.Sleep(d) })
 	case len(words) == 3 && words[1] == "writes":
 		s.app(words[0]).writeFile(words[2])
+	case len(words) == 2 && words[1] == "crashes":
+		pod := s.app(words[0]).serving()
+		pod.doomed, pod.failsFromNow = true, true
 	case strings.TrimSpace(line) == "follow the remedy":
 		s.followRemedy()
 	case strings.HasPrefix(line, "the next move dies after "):

@@ -99,7 +99,10 @@ func (s session) recreateHint(ctx context.Context, key manifest.Key, live *objec
 		}
 	}
 	switch kindOf(key) {
-	case claimKind, volumeKind:
+	case claimKind:
+		return "undo the edit, or also give the claim a new name, and the node then offers to move its data; " +
+			"deleting the claim instead erases its data, unless the reclaim policy is Retain"
+	case volumeKind:
 		return "undo the edit; deleting the claim instead erases its data, unless the reclaim policy is Retain"
 	case crdKind:
 		return "undo the edit; deleting the definition instead deletes its objects, and erases the data of their claims"

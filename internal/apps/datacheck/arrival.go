@@ -15,6 +15,22 @@ func (s *volumeView) isAwaited(e change, l poddata.Location) bool {
 	return l != "" && slices.ContainsFunc(e.Awaited, func(awaited poddata.Location) bool { return s.dirs.Resolve(awaited).Contains(s.dirs.Resolve(l)) })
 }
 
+// needsData reports whether a container is known to expect the data of its predecessor: it runs the same image, or
+// its volume waits for a copy.
+func (s *volumeView) needsData(e change, l loss) bool {
+	return l.to.hasSameImage(l.from) || s.isAwaited(e, l.target())
+}
+
+// hasOutdatedCopy reports whether the target of a loss has what an earlier move has left there. The owner may have used
+// that directory for other files since, which then have no name in common with the data.
+func (s *volumeView) hasOutdatedCopy(ctx context.Context, e change, l loss) bool {
+	if !e.Table[l.target()].HasCopy {
+		return false
+	}
+	names := s.topNames(ctx, l.target())
+	return len(names) == 0 || len(s.lackedNames(ctx, l.source(), names)) < len(names)
+}
+
 // isVacated reports whether the old volume of a loss no longer exists, or has been emptied since the stop.
 func (s *volumeView) isVacated(ctx context.Context, e change, l loss) bool {
 	volume := l.from.mountAt(l.path).Location
@@ -66,7 +82,7 @@ type arrival struct {
 // arrivalOf describes a move that is not held. old is what its old volume contains.
 func (s *volumeView) arrivalOf(ctx context.Context, e change, m move, old contents) arrival {
 	l, ok := m.continued()
-	if !ok || l.target() == "" || e.WithoutData || e.mayCopy(l) {
+	if !ok || !s.needsData(e, l) || e.WithoutData || e.mayCopy(l) {
 		return arrival{isQuiet: old == emptyDir}
 	}
 	if e.isConfirmed(l.from) && s.isCopied(ctx, e, l) {

@@ -162,7 +162,7 @@ func (l loss) target() poddata.Location { return l.to.dataAt(l.path) }
 func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History) (Result, error) {
 	e := change{Edit: edit, History: history}
 	moves := movesBetween(e.lastStarted(), containersOf(e.After...))
-	if len(moves) == 0 && len(e.LeftBehind) == 0 {
+	if len(moves) == 0 && len(e.LeftBehind) == 0 && !e.PlansMove {
 		return Result{LeftBehind: e.removedKeys(), Awaited: e.Awaited}, nil
 	}
 	volumes, err := c.readVolumes(ctx, slices.Concat(e.Expected, e.After))
@@ -279,7 +279,7 @@ func (e change) hadData(m move, old contents) bool {
 func (s *volumeView) lossOf(ctx context.Context, e change, m move) ([]loss, error) {
 	var losses []loss
 	for _, to := range m.to {
-		if !to.hasSameImage(m.from) || isScaledToZero(to.doc) {
+		if !s.needsData(e, loss{from: m.from, to: to, path: m.path}) || isScaledToZero(to.doc) {
 			return nil, nil
 		}
 		declared, err := s.checker.declaredVolumes(ctx, e, to)
@@ -383,7 +383,7 @@ func (s *volumeView) describe(ctx context.Context, e change, losses []loss) stri
 		case now.Location == "":
 			effect = fmt.Sprintf("would start on the temporary volume %q at %s", now.Volume.Name, l.path)
 		case s.inspect(ctx, l.target()).isEmpty():
-		case e.Table[l.target()].HasCopy:
+		case s.hasOutdatedCopy(ctx, e, l):
 			effect = fmt.Sprintf("would start on the outdated copy in %s at %s", l.target(), l.path)
 		default:
 			effect = fmt.Sprintf("would start on %s at %s, whose files are not known to be a complete copy", l.target(), l.path)

@@ -37,10 +37,12 @@ var errNoCopy = errors.New("correct the edit")
 func (s *volumeView) planMoves(ctx context.Context, e change, losses []loss, switched []move) (p MovePlan) {
 	all := slices.Clone(losses)
 	for _, m := range switched {
-		if l, ok := m.continued(); ok && l.target() != "" && !e.mayCopy(l) {
+		if l, ok := m.continued(); ok && !e.mayCopy(l) {
 			all = append(all, l)
 		}
 	}
+	// No hold waits for these copies, so they must be done before the last one that releases the edit.
+	all = append(s.readOnlyLosses(ctx, e, all), all...)
 
 	writers := sets.New[string]()
 	for _, l := range all {
@@ -68,6 +70,22 @@ func (s *volumeView) planMoves(ctx context.Context, e change, losses []loss, swi
 	}
 	p.writers = sets.List(writers)
 	return p
+}
+
+// readOnlyLosses returns the read-only files that the edit replaces with an empty volume, which none of the planned
+// copies fills.
+func (s *volumeView) readOnlyLosses(ctx context.Context, e change, planned []loss) (losses []loss) {
+	for _, m := range allMovesBetween(containersOf(e.Before...), containersOf(e.After...)) {
+		l, ok := m.continued()
+		if !ok || m.isWritten() || e.mayCopy(l) || slices.ContainsFunc(planned, func(other loss) bool { return other.target().Overlaps(l.target()) }) {
+			continue
+		}
+		old := s.inspect(ctx, l.source())
+		if (old == filledDir || old == nonDir) && (s.inspect(ctx, l.target()).isEmpty() || e.Moves.Has(l.target())) {
+			losses = append(losses, l)
+		}
+	}
+	return losses
 }
 
 // Check returns an error unless the command may stop the application and copy its data now.
@@ -118,7 +136,7 @@ func (l loss) isPartOf(outer loss) bool {
 
 func (s *volumeView) moveOf(ctx context.Context, e change, l loss) control.Move {
 	m := control.Move{From: l.source(), To: l.target(), Done: s.isCopied(ctx, e, l)}
-	m.Replace = e.Table[m.To].HasCopy && !s.isInUse(e, m.To, m.From)
+	m.Replace = s.hasOutdatedCopy(ctx, e, l) && !s.isInUse(e, m.To, m.From)
 
 	name, _, isClaim := m.To.Claim()
 	if !isClaim || s.isBound(m.To) {

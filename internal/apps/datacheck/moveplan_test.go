@@ -55,6 +55,26 @@ func TestMovePlan(t *testing.T) {
 			before: app("/data=host:db/data"), after: app("/data=host:db"),
 			want: []string{"hostPath /HOST/db/data > hostPath /HOST/db"},
 		},
+		"another image": {
+			before: app("/data=host:old"), after: runs("app", "fork", "/data=host:new"),
+			want: []string{"hostPath /HOST/old > hostPath /HOST/new"},
+		},
+		"read-only files come first": {
+			before: app("/data=host:a", "/etc/app=host:b,readOnly: true"), after: app("/data=host:new/a", "/etc/app=host:new/b,readOnly: true"),
+			want: []string{"hostPath /HOST/b > hostPath /HOST/new/b", "hostPath /HOST/a > hostPath /HOST/new/a"},
+		},
+		"only read-only files": {
+			before: app("/films=host:old,readOnly: true"), after: app("/films=host:new,readOnly: true"),
+			want: []string{"hostPath /HOST/old > hostPath /HOST/new"},
+		},
+		"read-only files that the owner has provided": {
+			before: app("/data=host:a", "/etc/app=host:b,readOnly: true"), after: app("/data=host:new", "/etc/app=host:c,readOnly: true"), prepare: "cp -a b c",
+			want: []string{"hostPath /HOST/a > hostPath /HOST/new"},
+		},
+		"a read-only part of the data": {
+			before: app("/data=host:old", "/keys=host:old/keys,readOnly: true"), after: app("/data=host:new", "/keys=host:new/keys,readOnly: true"),
+			want: []string{"hostPath /HOST/old > hostPath /HOST/new"},
+		},
 
 		"no move":              {before: app("/data=host:old"), after: scaled(2, app("/data=host:old")), want: []string{"moves no data"}},
 		"a temporary volume":   {before: app("/a=host:a", "/b=host:b"), after: app("/a=host:new", "/b=emptyDir"), want: []string{"no lasting volume at /b"}},

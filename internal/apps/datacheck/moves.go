@@ -106,7 +106,7 @@ func (c container) renamedTo(added []container) []container {
 	return candidates
 }
 
-// A move is data that a container could write at a path, and that its successor does not have there.
+// A move is data that a container had at a path, and that its successor does not have there.
 type move struct {
 	from container
 	path string
@@ -117,19 +117,27 @@ type move struct {
 	arrival
 }
 
-// continued returns the possible loss of a move after which exactly one container runs the same image.
+// continued returns the possible loss of a move after which exactly one container runs, with another volume.
 func (m move) continued() (_ loss, ok bool) {
-	if len(m.to) != 1 || !m.to[0].hasSameImage(m.from) || isScaledToZero(m.to[0].doc) {
+	if len(m.to) != 1 || isScaledToZero(m.to[0].doc) {
 		return loss{}, false
 	}
-	return loss{from: m.from, to: m.to[0], path: m.path}, true
+	l := loss{from: m.from, to: m.to[0], path: m.path}
+	return l, l.target() != ""
 }
+
+func (m move) isWritten() bool { return m.from.mountAt(m.path).WritesData() }
 
 func (m move) data() poddata.Location { return m.from.dataAt(m.path) }
 
-// movesBetween returns the moves of an edit. It compares claims by name, although two may have the same directory. A Job
-// runs once, so it has no data to lose.
+// movesBetween returns the moves of the data that containers could write.
 func movesBetween(before, after []container) []move {
+	return filter(allMovesBetween(before, after), move.isWritten)
+}
+
+// allMovesBetween returns the moves of an edit, also of read-only data. It compares claims by name, although two may
+// have the same directory. A Job runs once, so it has no data to lose.
+func allMovesBetween(before, after []container) []move {
 	byID := map[containerID][]container{}
 	for _, c := range after {
 		byID[c.id] = []container{c}
@@ -163,13 +171,13 @@ func (c container) movesTo(successors []container) []move {
 	}
 	for _, successor := range successors {
 		for _, m := range successor.mounts {
-			if outer := c.mountAt(m.Path); m.Writable && outer.Path != m.Path && successor.dataAt(outer.Path) == outer.Location {
+			if outer := c.mountAt(m.Path); m.Writable && outer.Writable && outer.Path != m.Path && successor.dataAt(outer.Path) == outer.Location {
 				moves = append(moves, move{from: c, path: m.Path, isInner: true, to: successors})
 			}
 		}
 	}
 	hasSameName := func(a, b poddata.Location) bool { return a == b }
-	return filter(moves, func(m move) bool { return c.mountAt(m.path).WritesData() && !m.isVoid(hasSameName) })
+	return filter(moves, func(m move) bool { return m.data() != "" && !m.isVoid(hasSameName) })
 }
 
 // isVoid reports whether a successor has the same data at the same path after all.

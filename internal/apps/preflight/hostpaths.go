@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/hostpaths"
 )
 
@@ -64,7 +65,8 @@ func hostPathField(d manifest.Document, volume string) string {
 // mayCreate reports whether a path may exist by the time that a workload needs it: the copy that releases the edit
 // creates it, or a hook, a volume or another workload of the edit may.
 func (r *run) mayCreate(path poddata.Location, user manifest.Key) bool {
-	if r.Hook != "" || (len(r.found.Data.Problems) > 0 && slices.ContainsFunc(r.found.Data.Awaited, path.Contains)) {
+	isCopied := slices.ContainsFunc(r.found.Data.Move.Moves, func(m control.Move) bool { return m.To.Overlaps(path) })
+	if r.Hook != "" || isCopied {
 		return true
 	}
 	return slices.ContainsFunc(r.Effects(), func(e rollout.Effect) bool {

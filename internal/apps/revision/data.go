@@ -26,10 +26,10 @@ func (r *Record) DataHistory(application string) datacheck.History {
 }
 
 // Awaited returns [datacheck.History.Awaited]: the locations that the table awaits, and those from which the active
-// revision has moved data. If that revision has failed, the old volume is still the one that worked, so the owner may
-// return to it.
+// revision has moved data. If that revision has failed before it served any data, the old volume is still the one that
+// worked, so the owner may return to it.
 func (r *Record) Awaited() []poddata.Location {
-	if r.Active == nil || r.Phase == Failed {
+	if r.Active == nil || (r.Phase == Failed && !r.Trial.HasServedData) {
 		return r.Data.Awaited()
 	}
 	return r.Data.Await(r.Active.movedFrom()).Awaited()
