@@ -232,7 +232,7 @@ func (c *Checker) Check(ctx context.Context, edit rollout.Edit, history History)
 		found.Problems = []manifest.Problem{losses[0].to.doc.Problem(manifest.ReasonNotApplied, "", volumes.describe(ctx, e, losses), remedy)}
 	}
 	found.LeftBehind = e.leftBehind(left, isSame)
-	return found, nil
+	return found, ctx.Err() // After the end of ctx, no directory looks empty.
 }
 
 // isMovedAway reports whether a move that is not held has left no data in its old volume, whose contents are old.

@@ -81,7 +81,7 @@ func (c *Checker) Gone(ctx context.Context, table datastate.Table) ([]datastate.
 			gone = append(gone, datastate.Gone{Data: l, Erased: found == emptyDir, Disk: volumes.missingDisk(l)})
 		}
 	}
-	return gone, nil
+	return gone, ctx.Err() // After the end of ctx, every directory looks as if it might have data.
 }
 
 // missingDisk returns the missing disk of a location, or nil.

@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -95,5 +97,21 @@ func TestOnlyDataCanBeGone(t *testing.T) {
 	gone, err := n.checker.Gone(t.Context(), stoppedWith(recorded...))
 	if want := []datastate.Gone{{Data: data}}; err != nil || !cmp.Equal(gone, want) {
 		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
+	}
+}
+
+// An agent that is stopping may still act on the result of a search or a check.
+func TestCancelledCheckHasNoResult(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	n.shell("mv old elsewhere")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if gone, err := n.checker.Gone(ctx, stoppedWith(poddata.HostPath(n.host+"/old"))); !errors.Is(err, context.Canceled) {
+		t.Errorf("the search: got %v and the error %v", gone, err)
+	}
+	edit := rollout.Edit{Before: n.applied, After: n.parse(runs("app", "app", "/data=host:typo"))}
+	if found, err := n.checker.Check(ctx, edit, History{}); !errors.Is(err, context.Canceled) {
+		t.Errorf("the check: got %q and the error %v", n.outcome(found), err)
 	}
 }
