@@ -28,10 +28,11 @@ func TestBackupHasWhatPodsWrite(t *testing.T) {
 	for _, dir := range []string{db, downloads, driver + "/volume", srv + "/export/files", share} {
 		testkit.Must(t, os.MkdirAll(dir, 0o755))
 	}
+	testkit.Must(t, os.Symlink(downloads, srv+"/link"))
 	unmountShare := mountShare(t, srv+"/export", share)
 	n := newIsolatedHost(t).startNode(t, repo.settings(""))
 	apps := map[string][]string{
-		"db": {"data=" + db, "downloads=" + downloads}, "fetcher": {"data=" + downloads},
+		"db": {"data=" + db, "downloads=" + downloads}, "fetcher": {"data=" + srv + "/link"},
 		"driver": {"data=" + driver}, "consumer": {"data=" + driver + "/volume"}, "remote": {"data=" + share + "/files"},
 	}
 	for name, volumes := range apps {
@@ -92,6 +93,8 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 
 	n.mustShell("cd " + srv + "; mv db db.old; cp -a db.old db; echo stale >db/note")
 	n.awaitProblem(health.VolumeDiskMissing, "")
+	n.fails("holdfast status db", "Degraded", db+" was moved or replaced")
+	n.holdfast("status", "library")
 	n.fails("holdfast backup --now", "it lacks "+db+": "+db+" was moved or replaced")
 	n.fails("holdfast backup --volumes "+t.TempDir(), db+" was moved or replaced")
 	n.wantOutput(n.holdfast("restic", "dump", "--path", "/holdfast/host"+db, "latest", "/holdfast/host"+db+"/note"), "saved")
@@ -124,6 +127,47 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "node.tar.zst")
 	n.holdfast("backup", "--volumes", file)
 	n.wantOutput(n.holdfast("backup-file", "verify", file), db)
+}
+
+// TestBackupOfProjectDirectories keeps data next to its manifest: in the manifest directory, and in a linked directory.
+func TestBackupOfProjectDirectories(t *testing.T) {
+	t.Parallel()
+	repo, project := newRepository(t), t.TempDir()
+	n := newIsolatedHost(t).startNode(t, repo.settings(""))
+	shop := n.root + "/manifests/shop"
+	for name, dir := range map[string]string{"shop": shop, "wiki": project} {
+		testkit.WriteFile(t, dir+"/data/note", "monday")
+		testkit.WriteFile(t, dir+"/data/settings.json", "{}")
+		testkit.Must(t, os.Symlink("note", dir+"/data/latest"))
+		testkit.WriteFile(t, dir+"/app.yaml", dataApp(name, "data="+dir+"/data"))
+	}
+	testkit.Must(t, os.Symlink(project, n.root+"/manifests/wiki"))
+	wantNotes := func(text string) {
+		t.Helper()
+		for _, name := range []string{"shop", "wiki"} {
+			n.waitForApp(name)
+			n.readsNote("deployment/"+name, text)
+		}
+	}
+	wantNotes("monday")
+	n.wantOutput(n.holdfast("backup", "--now"), "Backup complete")
+
+	t.Log("a backup without volumes leaves the data as it is")
+	file := filepath.Join(t.TempDir(), "node.tar.zst")
+	n.holdfast("backup", file)
+	testkit.WriteFile(t, shop+"/data/note", "friday")
+	testkit.WriteFile(t, project+"/data/note", "friday")
+	n.holdfast("down")
+	n.holdfast("restore", file)
+	n.up()
+	wantNotes("friday")
+
+	t.Log("both directories are lost")
+	n.holdfast("down")
+	n.mustShell("rm -r " + project + " " + shop + " " + n.root + "/manifests/wiki")
+	n.holdfast(append([]string{"restore"}, repo.flags()...)...)
+	n.up()
+	wantNotes("monday")
 }
 
 // mountShare shows a directory through FUSE. Each mount has its own device and inode numbers.

@@ -1,6 +1,7 @@
 package coverage
 
 import (
+	"cmp"
 	"path/filepath"
 	"slices"
 
@@ -63,6 +64,29 @@ func OfApplication(app control.Application, all []control.Application) Applicati
 		}
 	}
 	return ApplicationData{Own: slices.Concat(app.Claims, sets.List(own)), Shared: shared, Foreign: sets.List(foreign)}
+}
+
+// WithPathsOf returns all applications with the paths that app has for the directories that they share with it, because
+// one of two applications may reach a directory through a symlink. resolve returns a path without symlinks.
+func WithPathsOf(app control.Application, all []control.Application, resolve func(string) string) []control.Application {
+	own := map[string]string{}
+	for _, v := range app.HostVolumes {
+		own[resolve(v.Path)] = v.Path
+	}
+	rename := func(path string) string { return cmp.Or(own[resolve(path)], path) }
+
+	renamed := slices.Clone(all)
+	for i, other := range all {
+		renamed[i].HostPaths, renamed[i].HostVolumes = nil, nil
+		for _, path := range other.HostPaths {
+			renamed[i].HostPaths = append(renamed[i].HostPaths, rename(path))
+		}
+		for _, v := range other.HostVolumes {
+			v.Path = rename(v.Path)
+			renamed[i].HostVolumes = append(renamed[i].HostVolumes, v)
+		}
+	}
+	return renamed
 }
 
 // uses reports whether an application requests the backup of a directory, or writes to it. By excluding a directory

@@ -13,7 +13,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
-	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -175,10 +174,11 @@ func (a Access) CoverageOf(objects claimdata.Objects, usage coverage.HostUsage, 
 	})
 }
 
-// IsOwnDirectory reports whether a path is in the node's manifest directory or among its backups, or is a pool.
+// IsOwnDirectory reports whether a path is the node's manifest directory, the directory of its backups or a pool. The
+// owner may keep data below the first two.
 func (a Access) IsOwnDirectory(path string) bool {
 	dirs := []string{a.Settings.ManifestDir, a.Settings.Backups.Dir(), a.Settings.Snapshots.Path(a.Node)}
-	return a.Gate.IsPool(path) || slices.ContainsFunc(dirs, func(dir string) bool { return fspath.Within(path, dir) })
+	return a.Gate.IsPool(path) || slices.ContainsFunc(dirs, func(dir string) bool { return dir != "" && filepath.Clean(dir) == filepath.Clean(path) })
 }
 
 // A host implements [coverage.Host].

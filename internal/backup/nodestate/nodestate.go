@@ -11,15 +11,12 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
-	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -96,12 +93,13 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 		},
 	}
 
+	l := lister{State: s, Options: options}
 	for _, dir := range instance.BackedUpDirs() {
-		if err := s.addDir(in.Path(dir), dir, options); err != nil {
+		if err := l.addDir(in.Path(dir), dir, nil); err != nil {
 			return nil, err
 		}
 	}
-	if err := s.addDir(manifests, archive.ManifestsName, options); err != nil {
+	if err := l.addDir(manifests, archive.ManifestsName, nil); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(manifests); errors.Is(err, fs.ErrNotExist) && manifests != in.ManifestDir() {
@@ -114,57 +112,6 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 // Omit records that the backup lacks a path.
 func (s *State) Omit(path, reason string) {
 	s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Path: path, Reason: reason})
-}
-
-// addDir lists the files under dir, with the prefix name. It follows symlinks to files, as the
-// directory's consumers do.
-func (s *State) addDir(dir, name string, options Options) error {
-	dir = fspath.Real(dir) // the walk would not follow a link
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if options.OmitGit && d.Name() == archive.GitDir {
-			s.Omit(path, "snapshots omit git's own files, and a restore leaves them in place")
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		}
-
-		isLink := d.Type() == fs.ModeSymlink
-		info, err := os.Stat(path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && isLink:
-			s.Omit(path, "it is a dangling symlink")
-		case errors.Is(err, fs.ErrNotExist):
-			// The entry was the temporary file of a concurrent write.
-		case err != nil:
-			return err
-		case info.IsDir() && isLink:
-			s.Omit(path, "it is a symlink to a directory")
-		case info.IsDir(), strings.HasPrefix(d.Name(), tempfile.Prefix):
-			// A backup contains neither entries for directories nor its own temporary files.
-		case !info.Mode().IsRegular():
-			s.Omit(path, "it is not a regular file")
-		case slices.Contains(options.Backups, path):
-			s.Omit(path, "it is a backup")
-		default:
-			below, err := filepath.Rel(dir, path)
-			if err != nil {
-				return err
-			}
-			s.Files = append(s.Files, File{Name: filepath.ToSlash(filepath.Join(name, below)), Path: path})
-		}
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("read %s: %w", dir, err)
-	}
-	return nil
 }
 
 // CopyFiles writes the content of s.files to w, one after the other, and returns their entries.

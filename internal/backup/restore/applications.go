@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -33,7 +34,11 @@ func VolumesOfApplication(ctx context.Context, in *instance.Instance, name strin
 	if i < 0 {
 		return none, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
 	}
-	return coverage.OfApplication(apps[i], apps), nil
+	gate, err := nodeconfig.SavedGate(in)
+	if err != nil {
+		return none, err
+	}
+	return coverage.OfApplication(apps[i], coverage.WithPathsOf(apps[i], apps, gate.Host().Real)), nil
 }
 
 // fillApplications fills claims of a running node. Where possible, it writes the new data first, and stops

@@ -54,6 +54,23 @@ func (r *restoration) stageManifests() error {
 	})
 }
 
+// leaveVolumes retains the directories of pods below the default manifest directory. They have their present data, or
+// have just been restored as volumes.
+func (r *restoration) leaveVolumes(writable []string) error {
+	manifests := r.in.ManifestDir()
+	if isExternalDir(manifests) {
+		return nil
+	}
+	for _, dir := range writable {
+		if fspath.Below(dir, manifests) && exists(dir) && !isExternalDir(dir) { // A mount point cannot be moved back.
+			if err := r.stage.LeaveInPlace(strings.TrimPrefix(dir, r.in.Root+"/")); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // isExternalDir reports whether a directory is a mount point, or a link to a directory with files.
 func isExternalDir(dir string) bool {
 	info, err := os.Lstat(dir)

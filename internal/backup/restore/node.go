@@ -252,6 +252,9 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err := r.restoreHostPaths(ctx, session, source); err != nil {
 		return err
 	}
+	if err := r.leaveVolumes(slices.Concat(store.Host.Writable, cfg.Writable)); err != nil {
+		return err
+	}
 	if err := gate.Inherit(); err != nil {
 		return err
 	}

@@ -9,12 +9,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
@@ -215,12 +217,16 @@ func syncTree(dir string) error {
 
 // LeaveInPlace makes Commit retain a path, relative to the root directory, instead of its staged version.
 func (s *Stage) LeaveInPlace(name string) error {
+	if slices.ContainsFunc(s.retained, func(outer string) bool { return fspath.Within(name, outer) }) {
+		return nil
+	}
 	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
 		if info, err := os.Lstat(s.Path(dir)); err == nil && !info.IsDir() {
 			// The backup has a file in place of this directory, so the path is moved aside with the directory.
 			return nil
 		}
 	}
+	s.retained = slices.DeleteFunc(s.retained, func(inner string) bool { return fspath.Below(inner, name) })
 	s.retained = append(s.retained, name)
 	return filetree.Remove(s.Path(name))
 }

@@ -87,9 +87,9 @@ func Of(name string) Class {
 }
 
 // OnNode is [Of] for the node with a root directory, which may be "" if it is unknown. The volumes and the image
-// archives in that directory are the owner's data.
+// archives in that directory are the owner's data, and so is what a pod writes below the manifest directory.
 func OnNode(name, root string) Class {
-	if root != "" && matches(path.Clean(name), root, root+"/containerd/", root+"/kubelet/", root+"/logs/", root+"/manifests/") {
+	if root != "" && matches(path.Clean(name), root, root+"/containerd/", root+"/kubelet/", root+"/logs/", root+"/manifests") {
 		return Node
 	}
 	return Of(name)

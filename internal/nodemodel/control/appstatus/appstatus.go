@@ -48,7 +48,8 @@ func Of(r *control.Report, app control.Application) Details {
 		// A rollback belongs to the application whose file was edited. Its object is the workload that
 		// failed, which may be another application's and has problems of its own if it still fails.
 		isFileRollback := p.Code == health.RolledBack && p.File != ""
-		return slices.Contains(app.Files, p.File) || (objects[p.Object] && !isFileRollback)
+		isOfHostVolume := p.Object.Kind == "Host" && slices.Contains(volumesOf(app), p.Field)
+		return slices.Contains(app.Files, p.File) || (objects[p.Object] && !isFileRollback) || isOfHostVolume
 	}
 	d := Details{
 		Application: app,
