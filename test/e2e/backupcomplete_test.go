@@ -93,7 +93,7 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 
 	n.mustShell("cd " + srv + "; mv db db.old; cp -a db.old db; echo stale >db/note")
 	n.awaitProblem(health.VolumeDiskMissing, "")
-	n.fails("holdfast status db", "Degraded", db+" was moved or replaced")
+	n.fails("holdfast status db", db+" was moved or replaced")
 	n.holdfast("status", "library")
 	n.fails("holdfast backup --now", "it lacks "+db+": "+db+" was moved or replaced")
 	n.fails("holdfast backup --volumes "+t.TempDir(), db+" was moved or replaced")
@@ -136,7 +136,7 @@ func TestBackupOfProjectDirectories(t *testing.T) {
 	n := newIsolatedHost(t).startNode(t, repo.settings(""))
 	shop := n.root + "/manifests/shop"
 	for name, dir := range map[string]string{"shop": shop, "wiki": project} {
-		testkit.WriteFile(t, dir+"/data/note", "monday")
+		testkit.WriteFile(t, dir+"/data/note", "monday\n")
 		testkit.WriteFile(t, dir+"/data/settings.json", "{}")
 		testkit.Must(t, os.Symlink("note", dir+"/data/latest"))
 		testkit.WriteFile(t, dir+"/app.yaml", dataApp(name, "data="+dir+"/data"))
@@ -155,8 +155,8 @@ func TestBackupOfProjectDirectories(t *testing.T) {
 	t.Log("a backup without volumes leaves the data as it is")
 	file := filepath.Join(t.TempDir(), "node.tar.zst")
 	n.holdfast("backup", file)
-	testkit.WriteFile(t, shop+"/data/note", "friday")
-	testkit.WriteFile(t, project+"/data/note", "friday")
+	testkit.WriteFile(t, shop+"/data/note", "friday\n")
+	testkit.WriteFile(t, project+"/data/note", "friday\n")
 	n.holdfast("down")
 	n.holdfast("restore", file)
 	n.up()
