@@ -213,7 +213,7 @@ func (a *application) collectChecks() {
 		if k.collect() {
 			a.invalidate()
 			if k.change == revision.Edited {
-				a.Data = a.Data.Await(k.plan.awaited)
+				a.NoteAwaited(k.plan.awaited)
 			}
 			a.desired = nil // a Secret with values may have changed that only the new revision names
 			if k.passed || len(k.immutable()) > 0 {

@@ -164,7 +164,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 	isCurrent := func(s datacheck.Switch) bool { return r.History.HasFailed && !slices.Contains(r.History.Awaited, s.To) }
 	if s := slices.DeleteFunc(datacheck.Switches(p.edit), isCurrent); len(s) > 0 && number == 0 {
 		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
-			`to return to that older data, run %q`, name, p.to.Number, s[0].To, s[0].From, shellword.Command("holdfast rollback", name, strconv.Itoa(p.to.Number)))
+			`to take the newer data along, undo the edit in the files instead; to return to the older data, run %q`, name, p.to.Number, s[0].To, s[0].From, shellword.Command("holdfast rollback", name, strconv.Itoa(p.to.Number)))
 	}
 
 	return p.to.Number, c.with(ctx, name, func(ctx context.Context, a *application) error {

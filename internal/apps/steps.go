@@ -121,6 +121,9 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		a.forward.source = facts.Source
 	}
 
+	if a.forward.change == revision.Edited {
+		a.forward.plan.awaited = a.Awaited() // The trial may have failed since the last attempt.
+	}
 	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
 	if a.Active == nil {
 		needsCheck = a.forward.plan.lacksImages() || a.forward.plan.mayHarm(c.cfg.Cluster)

@@ -55,13 +55,16 @@ func (e change) isConfirmed(c container) bool {
 // isCopiedByHand reports whether the files in an awaited volume count as the data of a loss. They do not after an
 // unfinished "holdfast start --move-data", whose destination may still have an outdated copy. Neither does the
 // outdated copy of an earlier move, unless it has changed since the stop: the owner may have stopped for another reason.
+// An empty source shows that its files have been moved, unless only its disk is missing.
 func (s *volumeView) isCopiedByHand(ctx context.Context, e change, l loss) bool {
-	switch target := l.target(); {
-	case s.isVacated(ctx, e, l):
+	target := l.target()
+	isOutdated := e.Table[target].HasCopy || e.wasMovedFrom(target)
+	switch {
+	case s.isVacated(ctx, e, l) && (!isOutdated || s.missingDisk(l.from.mountAt(l.path).Location) == nil):
 		return true
 	case !e.isConfirmed(l.from), e.Moves.Has(target):
 		return false
-	case e.Table[target].HasCopy, e.wasMovedFrom(target):
+	case isOutdated:
 		return !e.StoppedAt.IsZero() && s.wasTouched(ctx, target, e.StoppedAt)
 	default:
 		return true
@@ -100,8 +103,8 @@ func (s *volumeView) arrivalOf(ctx context.Context, e change, m move, old conten
 		a.isMoved = true
 	case source.WasEmptied():
 		return arrival{isMoved: true} // The new volume has nothing of what the program has written since its start.
-	case source.IsWatched():
-		a.isMoved = old == emptyDir || len(lacked) < len(former)
+	case source.IsWatched(): // Two data sets of one program have the same names too.
+		a.isMoved = old == emptyDir || (len(lacked) < len(former) && s.wasTouched(ctx, l.target(), e.StoppedAt))
 	}
 
 	// Without a copy, an old volume that has files gets a warning anyway.

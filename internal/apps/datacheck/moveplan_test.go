@@ -201,6 +201,18 @@ func TestEndOfAHold(t *testing.T) {
 	}
 }
 
+// TestSwitchDuringAStop gives a stopped application a directory with the same names: a copy, or a second data set.
+func TestSwitchDuringAStop(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	n.shell("cp -a old new")
+	for stoppedIn, wantMoved := range map[time.Duration]bool{-time.Hour: true, time.Hour: false} {
+		h := History{Table: stoppedWith(poddata.HostPath(n.host + "/old")), StartedByOwner: true, StoppedAt: time.Now().Add(stoppedIn)}
+		if found := n.check(h, runs("app", "app", "/data=host:new")); len(found.LeftBehind) != 1 || found.LeftBehind[0].Moved != wantMoved {
+			t.Errorf("with the stop %v after the last change: got %+v, want moved: %t", stoppedIn, found.LeftBehind, wantMoved)
+		}
+	}
+}
+
 // TestStartKeepsAnUntouchedCopyHeld undoes a move, and then stops and starts the application.
 func TestStartKeepsAnUntouchedCopyHeld(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/data=host:old"))

@@ -26,14 +26,25 @@ func (r *Record) DataHistory(application string) datacheck.History {
 }
 
 // Awaited returns [datacheck.History.Awaited]: the locations that the table awaits, and those from which the active
-// revision has moved data. If that revision has failed before it served any data, the old volume is still the one that
-// worked, so the owner may return to it.
+// revision has moved data. If that revision has crashed or failed before it served any data, the old volume is still the
+// one that worked, so the owner may return to it.
 func (r *Record) Awaited() []poddata.Location {
-	if r.Active == nil || (r.Phase == Failed && !r.Trial.HasServedData) {
+	hasNeverWorked := r.Trial != nil && !r.Trial.HasServedData && (r.Phase == Failed || r.Trial.Crashed)
+	if r.Active == nil || hasNeverWorked {
 		return r.Data.Awaited()
 	}
 	return r.Data.Await(r.Active.movedFrom()).Awaited()
 }
+
+// NoteAwaited records the result [datacheck.Result.Awaited] of a check, apart from what follows from the revision.
+func (r *Record) NoteAwaited(locations []poddata.Location) {
+	if r.Active != nil {
+		locations = slices.DeleteFunc(slices.Clone(locations), r.Active.hasMovedFrom)
+	}
+	r.Data = r.Data.Await(locations)
+}
+
+func (r *Revision) hasMovedFrom(l poddata.Location) bool { return slices.Contains(r.movedFrom(), l) }
 
 // movedFrom returns the locations whose data has been copied or moved for the revision, or for a recent one.
 func (r *Revision) movedFrom() (locations []poddata.Location) {
@@ -77,6 +88,9 @@ func (r *Record) NoteBoot(boot string) {
 func (r *Record) NoteEdit(e rollout.Edit, found datacheck.Result) {
 	if r.Fallback == nil {
 		r.Data = r.Data.Settle()
+	}
+	if r.Active != nil && slices.ContainsFunc(datacheck.Targets(e), r.Active.hasMovedFrom) {
+		r.NoteRollback(e) // The edit undoes a move.
 	}
 	r.Data = r.Data.Activate(e.After, found.MovedAway...).NoteCopies(found.Copies...)
 }
