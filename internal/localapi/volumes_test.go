@@ -57,7 +57,8 @@ func testClaims(t *testing.T, s *Server) {
 		claim, class string
 		consumer     func(*testing.T)
 	}{
-		{"now", "", nil},
+		// Without a class of its own, the volume could be bound to the claim of another test.
+		{"now", "immediate", nil},
 		{"first", "late", func(t *testing.T) {
 			createPod(t, client, testPod("claims", "first", mounting("first")))
 		}},
