@@ -5,4 +5,4 @@ package version
 var Version = "v0.12.0-dev"
 
 // Kubernetes is the version of the linked Kubernetes API and libraries.
-const Kubernetes = "v1.37.3"
+const Kubernetes = "v1.37.4"
