@@ -5,16 +5,18 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 // newSnapshotWriter creates the component that backs the node up periodically.
 func newSnapshotWriter(env *environment, api *apiServer, storage *storage) *nodesnapshot.Writer {
 	return nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
-		Instance: env.in,
-		Settings: env.cfg.Snapshots,
-		Store:    api.Snapshot,
-		Gate:     storage.gate,
-		Log:      env.logger("snapshots"),
+		Instance:  env.in,
+		Settings:  env.cfg.Snapshots,
+		Store:     api.Snapshot,
+		Gate:      storage.gate,
+		UsedFiles: inspect.UsedFiles,
+		Log:       env.logger("snapshots"),
 	})
 }
 

@@ -37,8 +37,9 @@ type Config struct {
 	Volumes bool
 	Claims  archive.Selection
 	// Images are the node's images that may be in no registry. The backup names them as omitted.
-	Images   []string
-	Progress claimdata.Progress
+	Images    []string
+	UsedFiles nodestate.UsedFiles
+	Progress  claimdata.Progress
 }
 
 // Created is the result of Create.
@@ -154,7 +155,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	}
 
 	b.Progress.Step("reading manifests, certificates and settings")
-	s, err := nodestate.Read(b.Node, b.Gate, store, nodestate.Options{Backups: backups})
+	s, err := nodestate.Read(b.Node, b.Gate, store, nodestate.Options{UsedFiles: b.UsedFiles, Backups: backups})
 	if err != nil {
 		return err
 	}

@@ -252,3 +252,13 @@ func TestOfApplication(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectorySharedThroughASymlink(t *testing.T) {
+	app := control.Application{Name: "app", HostVolumes: pod("/a /mnt/dl"), HostPaths: []string{"/a", "/mnt/dl"}}
+	other := control.Application{Name: "other", HostVolumes: pod("/srv/dl"), HostPaths: []string{"/srv/dl"}}
+	resolve := strings.NewReplacer("/srv", "/mnt").Replace
+	data := OfApplication(app, WithPathsOf(app, []control.Application{app, other}, resolve))
+	if got, want := fmt.Sprint(data.Own, data.Shared), "[/a] map[/mnt/dl:other]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -40,9 +40,10 @@ type WriterConfig struct {
 	Instance *instance.Instance
 	Settings nodeconfig.Snapshots
 	// Store writes a copy of the running store.
-	Store func(io.Writer) error
-	Gate  *claimdata.Gate
-	Log   *slog.Logger
+	Store     func(io.Writer) error
+	Gate      *claimdata.Gate
+	UsedFiles nodestate.UsedFiles
+	Log       *slog.Logger
 }
 
 // A Writer writes a node's periodic snapshots and removes the expired snapshots. Its methods are
@@ -168,7 +169,7 @@ func (s *Writer) Write(sequence int, lastDigest string) (err error) {
 		return err
 	}
 
-	state, err := nodestate.Read(in, gate, store.Name(), nodestate.Options{OmitGit: true})
+	state, err := nodestate.Read(in, gate, store.Name(), nodestate.Options{UsedFiles: s.cfg.UsedFiles, OmitGit: true})
 	if err != nil {
 		return err
 	}

@@ -1,122 +1,152 @@
 package nodestate
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
-	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
-	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
-// A lister adds the files of directories to a State.
+// A lister adds the files of directories to a State. It follows symlinks, as the directories' consumers do.
+//
+// Owners who come from Compose keep data next to their manifests. Such a directory is a volume, with backups of its
+// own, so only the files that the node uses are listed. A symlink to a directory is followed if the node uses it.
 type lister struct {
 	*State
 	Options
+
+	// used returns the entries that the node uses or passes through, by their paths in real directories.
+	used func() (sets.Set[string], error)
 }
 
-// addDir lists the files under dir, with the prefix name. It follows symlinks, as the directory's consumers do. links
-// are the real paths of the symlinks that have led to dir.
-//
-// Owners who come from Compose keep data next to their manifests. Such a directory is a volume, with backups of its
-// own, so it is omitted here. The same goes for the target of a symlink, unless either has manifests.
-func (l lister) addDir(dir, name string, links []string) error {
-	top, dir := dir, fspath.Real(dir) // the walk would not follow a link
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if l.OmitGit && d.Name() == archive.GitDir {
-			l.Omit(path, "snapshots omit git's own files, and a restore leaves them in place")
-			if d.IsDir() {
-				return fs.SkipDir
+func newLister(s *State, options Options, manifests string) lister {
+	used := sync.OnceValues(func() (sets.Set[string], error) {
+		paths, err := options.UsedFiles(manifests)
+		passed, entries := sets.New[string](), sets.New[string]()
+		for _, path := range paths {
+			for ; !passed.Has(path); path = filepath.Dir(path) {
+				passed.Insert(path)
+				entries.Insert(inRealDir(path))
 			}
-			return nil
 		}
-
-		below, _ := fspath.Rel(path, dir)
-		nameInBackup := filepath.Join(name, below)
-		isVolume := slices.Contains(l.Host.Writable, path) || slices.Contains(l.Host.Writable, filepath.Join(top, below))
-		isLink := d.Type() == fs.ModeSymlink
-		info, err := os.Stat(path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && isLink:
-			l.Omit(path, "it is a dangling symlink")
-		case errors.Is(err, fs.ErrNotExist):
-			// The entry was the temporary file of a concurrent write.
-		case err != nil:
-			return err
-		case info.IsDir() && isLink:
-			return l.addLink(path, nameInBackup, append(slices.Clip(links), path))
-		case info.IsDir() && path != dir && isVolume && !hasManifests(path):
-			return fs.SkipDir
-		case info.IsDir(), strings.HasPrefix(d.Name(), tempfile.Prefix):
-			// A backup contains neither entries for directories nor its own temporary files.
-		case !info.Mode().IsRegular():
-			l.Omit(path, "it is not a regular file")
-		case slices.Contains(l.Backups, path):
-			l.Omit(path, "it is a backup")
-		default:
-			l.Files = append(l.Files, File{Name: nameInBackup, Path: path})
-		}
-		return nil
+		return entries, err
 	})
-	if err != nil {
+	return lister{State: s, Options: options, used: used}
+}
+
+// inRealDir resolves the symlinks in a path, apart from its last element.
+func inRealDir(path string) string {
+	return filepath.Join(fspath.Real(filepath.Dir(path)), filepath.Base(path))
+}
+
+// A place is a file or directory that a lister has reached.
+type place struct {
+	name     string   // in the backup
+	given    string   // its path as it was reached
+	path     string   // its path in a real directory
+	links    []string // the paths of the symlinks that have led to it
+	inVolume bool
+}
+
+// addTree lists the files under dir, with the prefix name.
+func (l lister) addTree(dir, name string) error {
+	if err := l.addDir(place{name: name, given: dir, path: fspath.Real(dir)}); err != nil {
 		return fmt.Errorf("read %s: %w", dir, err)
 	}
 	return nil
 }
 
-// addLink is addDir for a symlink to a directory, which is the last of links.
-func (l lister) addLink(link, name string, links []string) error {
-	target := fspath.Real(link)
-	switch {
-	case slices.ContainsFunc(links, func(followed string) bool { return fspath.Within(followed, target) }):
-		l.Omit(link, "it is a symlink to a directory above it")
-	case strings.HasPrefix(filepath.Base(link), ".") || !hasManifests(target):
-		l.Omit(link, "it is a symlink to a directory from which the node reads no manifest")
-	default:
-		return l.addDir(link, name, links)
+func (l lister) addDir(dir place) error {
+	entries, err := os.ReadDir(dir.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		p := dir
+		p.name = filepath.Join(dir.name, e.Name())
+		p.given = filepath.Join(dir.given, e.Name())
+		p.path = filepath.Join(dir.path, e.Name())
+		if err := l.addEntry(p, e); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// hasManifests reports whether a manifest or a chart may be below a directory. Data often has JSON and YAML files too.
-func hasManifests(dir string) (found bool) {
-	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error { // The function returns no error.
-		if found = err == nil && manifest.IsManifest(d.Name()) && mentionsAPIVersion(path); found {
-			return fs.SkipAll
+func (l lister) addEntry(p place, e fs.DirEntry) error {
+	p.inVolume = p.inVolume || e.IsDir() && l.isVolume(p)
+	isIgnoreFile := e.Name() == manifestdir.IgnoreFile && e.Type().IsRegular()
+	if p.inVolume && !isIgnoreFile {
+		if used, err := l.used(); err != nil || !used.Has(p.path) {
+			return err
 		}
+	}
+	if l.OmitGit && e.Name() == archive.GitDir {
+		l.Omit(p.path, "snapshots omit git's own files, and a restore leaves them in place")
 		return nil
-	})
-	return found
+	}
+
+	isLink := e.Type() == fs.ModeSymlink
+	info, err := os.Stat(p.path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && isLink:
+		l.Omit(p.path, "it is a dangling symlink")
+	case errors.Is(err, fs.ErrNotExist):
+		// The entry was the temporary file of a concurrent write.
+	case err != nil:
+		return err
+	case info.IsDir() && isLink:
+		return l.addLink(p)
+	case info.IsDir():
+		return l.addDir(p)
+	case strings.HasPrefix(e.Name(), tempfile.Prefix):
+		// A backup does not contain its own temporary files.
+	case !info.Mode().IsRegular():
+		l.Omit(p.path, "it is not a regular file")
+	case slices.Contains(l.Backups, p.path):
+		l.Omit(p.path, "it is a backup")
+	default:
+		l.Files = append(l.Files, File{Name: p.name, Path: p.path})
+	}
+	return nil
 }
 
-// mentionsAPIVersion reads only the beginning of a file.
-func mentionsAPIVersion(path string) bool {
-	const limit = 1 << 20
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return false
+// addLink is addDir for a symlink to a directory.
+func (l lister) addLink(link place) error {
+	target := link
+	target.path = fspath.Real(link.path)
+	target.links = append(slices.Clip(link.links), link.path)
+	target.inVolume = link.inVolume || l.isVolume(target)
+	if slices.ContainsFunc(target.links, func(followed string) bool { return fspath.Within(followed, target.path) }) {
+		l.Omit(link.path, "it is a symlink to a directory above it")
+		return nil
 	}
-	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // A pod may replace the file by a named pipe.
+
+	used, err := l.used()
 	if err != nil {
-		return false
+		return err
 	}
-	defer file.Close()
-	data, _ := io.ReadAll(io.LimitReader(file, limit)) // The part before an error will do.
-	return bytes.Contains(textfile.DecodeVerbatim(data), []byte("apiVersion"))
+	if !used.Has(link.path) {
+		l.Omit(link.path, "it is a symlink to a directory from which the node reads no manifest")
+		return nil
+	}
+	return l.addDir(target)
+}
+
+func (l lister) isVolume(dir place) bool {
+	return slices.Contains(l.Host.Writable, dir.path) || slices.Contains(l.Host.Writable, dir.given)
 }

@@ -47,9 +47,14 @@ type File struct {
 	Path string
 }
 
-// Options say which files are not part of a state.
+// UsedFiles returns the paths that the node uses of a manifest directory, as manifestdir.Used does. It is called only
+// if the directory has a volume, or a symlink to a directory.
+type UsedFiles func(manifestDir string) ([]string, error)
+
+// Options say which files are part of a state.
 type Options struct {
-	OmitGit bool
+	UsedFiles UsedFiles
+	OmitGit   bool
 	// Backups are the paths of backup files, which would otherwise contain each other.
 	Backups []string
 }
@@ -93,13 +98,13 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 		},
 	}
 
-	l := lister{State: s, Options: options}
+	l := newLister(s, options, manifests)
 	for _, dir := range instance.BackedUpDirs() {
-		if err := l.addDir(in.Path(dir), dir, nil); err != nil {
+		if err := l.addTree(in.Path(dir), dir); err != nil {
 			return nil, err
 		}
 	}
-	if err := l.addDir(manifests, archive.ManifestsName, nil); err != nil {
+	if err := l.addTree(manifests, archive.ManifestsName); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(manifests); errors.Is(err, fs.ErrNotExist) && manifests != in.ManifestDir() {

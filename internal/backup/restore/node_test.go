@@ -27,12 +27,17 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
+// topManifests implements [nodestate.UsedFiles] for a node that reads no subdirectory.
+func topManifests(dir string) ([]string, error) { return filepath.Glob(dir + "/*.yaml") }
+
 // snapshotOf writes a snapshot of the node, and returns it as a source.
 func snapshotOf(n *backuptest.Node) Source {
 	n.T.Helper()
 	gate, err := nodeconfig.SavedGate(n.Instance)
 	testkit.Must(n.T, err)
-	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, Log: slog.New(slog.DiscardHandler)})
+	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
+		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: topManifests, Log: slog.New(slog.DiscardHandler),
+	})
 	testkit.Must(n.T, s.Write(1, ""))
 	snapshot, _ := nodesnapshot.Newest(n.Instance)
 	return Source{Source: archive.Source{File: snapshot.Path, KeyFile: archive.KeyFileOf(n.Root)}}
@@ -75,6 +80,23 @@ func TestRestoreLeavesGitAndLinks(t *testing.T) {
 	}
 	if exists(filepath.Join(n.ManifestDir(), "later-alias.yaml")) {
 		t.Error("a link to a file that the restore has removed is retained")
+	}
+}
+
+func TestRestoreLeavesVolumeBesideManifests(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	n.Put("deployments/web/db", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "db"},
+		"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v"}]}],
+		"volumes": [{"name": "v", "hostPath": {"path": "`+n.ManifestDir()+`/db"}}]}}}}`)
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"db/table": "monday"})
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"db/table": "friday", "web.yaml": "friday"})
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	for name, want := range map[string]string{"db/table": "friday", "web.yaml": "kind: Pod"} {
+		if got, err := os.ReadFile(filepath.Join(n.ManifestDir(), name)); string(got) != want {
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
+		}
 	}
 }
 

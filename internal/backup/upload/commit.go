@@ -99,7 +99,7 @@ type commit struct {
 
 // assemble reads the state, and accounts for all data of the node in its index.
 func (c *commit) assemble(ctx context.Context, store string) (err error) {
-	c.state, err = nodestate.Read(c.Node, c.Gate, store, nodestate.Options{})
+	c.state, err = nodestate.Read(c.Node, c.Gate, store, nodestate.Options{UsedFiles: c.UsedFiles})
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
@@ -42,8 +43,9 @@ type Config struct {
 	// Check verifies the repository even if that is not due.
 	Check bool
 	// Repair first removes damaged data from the repository, so that the run stores it again.
-	Repair   bool
-	Progress claimdata.Progress
+	Repair    bool
+	UsedFiles nodestate.UsedFiles
+	Progress  claimdata.Progress
 }
 
 // Result is the result of Run.

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 // standardStream is the name of a backup that is written to standard output or read from standard input.
@@ -125,7 +126,7 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 		return err
 	}
 	selectsClaims := len(claims.Only)+len(claims.Except) > 0
-	cfg := backupfile.Config{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims}
+	cfg := backupfile.Config{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims, UsedFiles: inspect.UsedFiles}
 
 	out := newMeter(cmd.OutOrStdout())
 	if len(args) == 1 && args[0] == standardStream {

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 func newRestic(g *global) *cobra.Command {
@@ -58,7 +59,9 @@ func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	done, err := upload.Run(ctx, upload.Config{Instance: in, Scheduled: f.scheduled, Check: f.check, Repair: f.repair, Progress: out})
+	done, err := upload.Run(ctx, upload.Config{
+		Instance: in, Scheduled: f.scheduled, Check: f.check, Repair: f.repair, UsedFiles: inspect.UsedFiles, Progress: out,
+	})
 	if f.scheduled {
 		return err // the agent reads the rest from the status
 	}
