@@ -68,6 +68,12 @@ func TestManifestsBesideData(t *testing.T) {
 			links: tree{"m/wiki": "wiki"},
 			want:  "m/wiki/app.yaml",
 		},
+		"a linked application with a chart": {
+			files:   tree{"shop/app.yaml": chart, "shop/chart/Chart.yaml": "name: a\n", "shop/table": ""},
+			links:   tree{"m/shop": "shop"},
+			volumes: "shop",
+			want:    "m/shop/app.yaml m/shop/chart/Chart.yaml",
+		},
 		"a linked volume": {
 			files:   tree{"wiki/app.yaml": doc, "wiki/table": ""},
 			links:   tree{"m/wiki": "wiki"},

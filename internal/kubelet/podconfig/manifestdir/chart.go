@@ -110,6 +110,7 @@ type embedding struct {
 // A chartInput is a values file, or a file or directory of a chart.
 type chartInput struct {
 	field   string // of the HelmChart
+	from    string // the file that has the field, relative to the manifest directory
 	name    string // relative to the manifest directory
 	path    string // absolute
 	inChart string // relative to the chart's directory; empty for a values file
@@ -202,19 +203,24 @@ func (w *walk) listInputs(e *embedding) error {
 func (w *walk) inputAt(d manifest.Document, field, path string) chartInput {
 	from := d.FileOf(field)
 	absolute, _ := filepath.Abs(filepath.Join(w.dir, from)) // statInput reports a path that does not resolve
-	in := chartInput{field: field, name: filepath.Join(filepath.Dir(from), path), path: filepath.Join(filepath.Dir(resolve(absolute)), path)}
+	in := chartInput{field: field, from: from}
+	in.name = filepath.Join(filepath.Dir(from), path)
+	in.path = filepath.Join(filepath.Dir(resolve(absolute)), path)
 	w.follow(in.path)
 	return in
 }
 
 func (in chartInput) child(name string) chartInput {
-	return chartInput{field: in.field, name: filepath.Join(in.name, name), path: filepath.Join(in.path, name), inChart: filepath.Join(in.inChart, name)}
+	in.name = filepath.Join(in.name, name)
+	in.path = filepath.Join(in.path, name)
+	in.inChart = filepath.Join(in.inChart, name)
+	return in
 }
 
 // statInput follows symlinks, and fails for an input outside the source. Without [Config.Dir] or
 // [ReadConfig.Root] there is no source, and only the caller's permissions limit the paths.
 func (w *walk) statInput(in chartInput) (fs.FileInfo, error) {
-	if source, _ := filepath.Abs(w.dir); w.dir != "" && !fspath.Within(fspath.Real(in.path), resolve(source)) {
+	if w.dir != "" && !w.isInSource(in) {
 		return nil, inputError{in, errors.New("it leads out of the manifest directory or repository")}
 	}
 	info, err := w.fsys.Stat(in.path)
@@ -222,6 +228,21 @@ func (w *walk) statInput(in chartInput) (fs.FileInfo, error) {
 		return nil, inputError{in, err}
 	}
 	return info, nil
+}
+
+// isInSource reports whether an input is in the source, which includes the linked directories that have its HelmChart.
+func (w *walk) isInSource(in chartInput) bool {
+	source, _ := filepath.Abs(w.dir) // the scan has read it
+	path := fspath.Real(in.path)
+	if fspath.Within(path, resolve(source)) {
+		return true
+	}
+	for dir := filepath.Dir(in.from); dir != "." && filepath.IsLocal(dir); dir = filepath.Dir(dir) {
+		if fspath.Within(path, resolve(filepath.Join(source, dir))) {
+			return true
+		}
+	}
+	return false
 }
 
 // addInput adds a file, or a directory of a chart with the entries that the patterns do not exclude.
