@@ -1,22 +1,26 @@
 package restore
 
 import (
+	"crypto/sha256"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // stageManifests prepares the replacement of the default manifest directory. What the operator has
-// linked into it, and git's own files, are retained.
-func (r *restoration) stageManifests() error {
+// linked into it, and git's own files, are retained. writable has the paths that pods can write.
+func (r *restoration) stageManifests(writable []string) error {
 	// The directory is staged even if it is empty, so that it replaces the existing one.
 	staged := r.stage.Path(archive.ManifestsName)
 	if err := os.MkdirAll(staged, 0o700); err != nil {
@@ -37,21 +41,79 @@ func (r *restoration) stageManifests() error {
 			return err
 		}
 		name := strings.TrimPrefix(path, r.in.Root+"/")
-		isGit := d.Name() == archive.GitDir
-		isLink := d.Type() == fs.ModeSymlink
-		if !isGit && !isLink {
+		switch {
+		case d.Name() == archive.GitDir:
+			err = r.stage.LeaveInPlace(name)
+			if err == nil && d.IsDir() {
+				return fs.SkipDir
+			}
+		case d.Type() == fs.ModeSymlink:
+			err = r.stageLink(name, writable)
+		}
+		return err
+	})
+}
+
+// stageLink retains a link in the manifest directory if it will still lead to something. Otherwise the backup's copy of
+// its target takes its place. name is relative to the root directory.
+func (r *restoration) stageLink(name string, writable []string) error {
+	link, staged := r.in.Path(name), r.stage.Path(name)
+	target, err := filepath.EvalSymlinks(link)
+	if err != nil {
+		// The target may be on a disk that is not mounted. With a copy in its place, pods would start without their data.
+		leadsToData := slices.ContainsFunc(writable, func(dir string) bool { return fspath.Within(dir, link) })
+		if exists(staged) && !leadsToData {
 			return nil
 		}
-		if isGit || r.linkSurvivesRestore(path) {
-			if err := r.stage.LeaveInPlace(name); err != nil {
-				return err
-			}
+	} else if inside, isInside := fspath.Rel(target, fspath.Real(r.in.ManifestDir())); isInside {
+		if inside != "." && !exists(r.stage.Path(archive.ManifestsName, inside)) {
+			return nil
 		}
-		if d.IsDir() {
+		return r.stage.LeaveInPlace(name)
+	}
+
+	// The node does not own the target, so the operator decides which version to use.
+	if differs(staged, link) {
+		below := strings.TrimPrefix(name, archive.ManifestsName+"/")
+		saved := r.stage.Path(instance.RestoredManifests, below)
+		if err := os.MkdirAll(filepath.Dir(saved), 0o700); err != nil {
+			return err
+		}
+		if err := os.Rename(staged, saved); err != nil {
+			return err
+		}
+		r.done.DifferentLinks = append(r.done.DifferentLinks, below)
+	}
+	return r.stage.LeaveInPlace(name)
+}
+
+// differs reports whether present lacks a file of staged, or has another version of it. It ignores git's own files.
+func differs(staged, present string) (found bool) {
+	_ = filepath.WalkDir(staged, func(path string, d fs.DirEntry, err error) error { // The function returns no error.
+		switch {
+		case err != nil: // the backup does not have the link's target
+		case d.IsDir() && d.Name() == archive.GitDir:
 			return fs.SkipDir
+		case !d.IsDir():
+			found = found || digest(path) != digest(present+strings.TrimPrefix(path, staged))
 		}
 		return nil
 	})
+	return found
+}
+
+// digest returns the checksum of a regular file, or "" if it cannot be read.
+func digest(path string) string {
+	file, _, err := regularfile.Open(path, 0)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, file); err != nil {
+		return ""
+	}
+	return string(hash.Sum(nil))
 }
 
 // leaveVolumes retains the directories of pods below the default manifest directory. They have their present data, or
@@ -83,17 +145,4 @@ func isExternalDir(dir string) bool {
 	}
 	mounted, _, _ := mountinfo.MountedFast(dir) // the commit reports a directory that cannot be moved
 	return mounted
-}
-
-// linkSurvivesRestore reports whether a link in the manifest directory still leads to something once the
-// directory is replaced. Otherwise the backup's copy of its target is the better choice.
-func (r *restoration) linkSurvivesRestore(link string) bool {
-	target, err := filepath.EvalSymlinks(link)
-	if err != nil {
-		// The target may be on a disk that is not mounted, so the link is retained unless the backup has
-		// a file in its place.
-		return !exists(r.stage.Path(strings.TrimPrefix(link, r.in.Root+"/")))
-	}
-	inside, isInside := fspath.Rel(target, fspath.Real(r.in.ManifestDir()))
-	return !isInside || inside == "." || exists(r.stage.Path(archive.ManifestsName, inside))
 }

@@ -80,6 +80,9 @@ type Restored struct {
 	ReplacedHostPaths []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
+	// DifferentLinks are the symlinks, relative to the manifest directory, whose targets differ from the backup. The
+	// backup's versions have the same names in [instance.RestoredManifests].
+	DifferentLinks []string
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
 	MissingFiles []prerequisite.Item
 	// Substitutions are the settings that name files of the restore's command line.
@@ -195,6 +198,10 @@ func (r *restoration) run(ctx context.Context) (err error) {
 
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
 	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
+	writable := slices.Concat(store.Host.Writable, cfg.Writable)
+	if err := r.stageManifests(writable); err != nil {
+		return err
+	}
 	cfg.RestoredLinks = r.stage.Path(instance.OwnerLinks)
 	cfg.WasFollowed = migrate.LinkHistory{Node: r.in, Gate: gate, Writable: cfg.Writable}.WasFollowed
 	if r.running {
@@ -252,7 +259,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err := r.restoreHostPaths(ctx, session, source); err != nil {
 		return err
 	}
-	if err := r.leaveVolumes(slices.Concat(store.Host.Writable, cfg.Writable)); err != nil {
+	if err := r.leaveVolumes(writable); err != nil {
 		return err
 	}
 	if err := gate.Inherit(); err != nil {
@@ -271,7 +278,7 @@ func (r *restoration) warnOfMissing(known []claimdata.Omission) {
 	}
 }
 
-// stageFiles assembles the restored state in the stage, except for the store.
+// stageFiles assembles the restored state in the stage, except for the store and the manifests.
 func (r *restoration) stageFiles() (err error) {
 	index := r.backup.Index
 	r.done.Index = index
@@ -314,7 +321,7 @@ func (r *restoration) stageFiles() (err error) {
 		return err
 	}
 	r.done.MissingFiles = slices.DeleteFunc(prerequisite.Files(r.config), func(p prerequisite.Item) bool { return exists(p.Where) })
-	return r.stageManifests()
+	return nil
 }
 
 // validAccounts returns the sorted names of the accounts that the restored node accepts.

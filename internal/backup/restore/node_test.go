@@ -27,8 +27,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// topManifests implements [nodestate.UsedFiles] for a node that reads no subdirectory.
-func topManifests(dir string) ([]string, error) { return filepath.Glob(dir + "/*.yaml") }
+// nestedManifests implements [nodestate.UsedFiles] for a node that has one directory for each application.
+func nestedManifests(dir string) ([]string, error) { return filepath.Glob(dir + "/*/*.yaml") }
 
 // snapshotOf writes a snapshot of the node, and returns it as a source.
 func snapshotOf(n *backuptest.Node) Source {
@@ -36,7 +36,7 @@ func snapshotOf(n *backuptest.Node) Source {
 	gate, err := nodeconfig.SavedGate(n.Instance)
 	testkit.Must(n.T, err)
 	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
-		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: topManifests, Log: slog.New(slog.DiscardHandler),
+		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: nestedManifests, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Must(n.T, s.Write(1, ""))
 	snapshot, _ := nodesnapshot.Newest(n.Instance)
@@ -83,11 +83,51 @@ func TestRestoreLeavesGitAndLinks(t *testing.T) {
 	}
 }
 
-func TestRestoreLeavesVolumeBesideManifests(t *testing.T) {
-	n := backuptest.NewNode(t, nodeconfig.Config{})
+// addWriter stores a Deployment that writes to a host directory.
+func addWriter(n *backuptest.Node, dir string) {
+	n.T.Helper()
 	n.Put("deployments/web/db", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "db"},
 		"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v"}]}],
-		"volumes": [{"name": "v", "hostPath": {"path": "`+n.ManifestDir()+`/db"}}]}}}}`)
+		"volumes": [{"name": "v", "hostPath": {"path": "`+dir+`"}}]}}}}`)
+}
+
+func TestRestoreOffersWhatLinkedDirectoriesLack(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	outside := t.TempDir()
+	for _, name := range []string{"same", "edited", "emptied", "lost", "lost-with-data"} {
+		backuptest.WriteTree(t, outside, map[string]string{name + "/app.yaml": "monday"})
+		testkit.Must(t, os.Symlink(filepath.Join(outside, name), filepath.Join(n.ManifestDir(), name)))
+	}
+	addWriter(n, n.ManifestDir()+"/lost-with-data/data")
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, outside, map[string]string{"edited/app.yaml": "friday"})
+	for _, name := range []string{"emptied/app.yaml", "lost", "lost-with-data"} {
+		testkit.Must(t, os.RemoveAll(filepath.Join(outside, name)))
+	}
+
+	done := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if want := []string{"edited", "emptied", "lost-with-data"}; !slices.Equal(done.DifferentLinks, want) {
+		t.Errorf("got %v as different, want %v", done.DifferentLinks, want)
+	}
+	for _, name := range done.DifferentLinks {
+		if _, err := os.Readlink(filepath.Join(n.ManifestDir(), name)); err != nil {
+			t.Errorf("the link is not retained: %v", err)
+		}
+	}
+	for dir, want := range map[string]map[string]string{
+		n.Path(instance.RestoredManifests): {"edited/app.yaml": "monday", "emptied/app.yaml": "monday", "lost-with-data/app.yaml": "monday"},
+		n.ManifestDir() + "/lost":          {"app.yaml": "monday"},
+		outside:                            {"same/app.yaml": "monday", "edited/app.yaml": "friday"},
+	} {
+		if diff := cmp.Diff(backuptest.ReadTree(t, dir), want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", dir, diff)
+		}
+	}
+}
+
+func TestRestoreLeavesVolumeBesideManifests(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	addWriter(n, n.ManifestDir()+"/db")
 	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"db/table": "monday"})
 	source := snapshotOf(n)
 	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"db/table": "friday", "web.yaml": "friday"})
