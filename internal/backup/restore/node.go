@@ -85,6 +85,8 @@ type Restored struct {
 	DifferentLinks []string
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
 	MissingFiles []prerequisite.Item
+	// MissingMounts are the paths that pods mount read-only, and that this host lacks after the restore.
+	MissingMounts []string
 	// Substitutions are the settings that name files of the restore's command line.
 	Substitutions []Substitution
 	// Accounts are the names of the backup's accounts whose revocation this host does not know of.
@@ -123,6 +125,7 @@ func Node(ctx context.Context, r NodeConfig) (done Restored, err error) {
 	if exists(aside) {
 		job.done.Aside = aside
 	}
+	job.done.MissingMounts = slices.DeleteFunc(job.readOnly, exists)
 	return job.done, err
 }
 
@@ -161,7 +164,9 @@ type restoration struct {
 	config nodeconfig.Config
 	// overwritten are the host directories that are planned along with the claims.
 	overwritten []archive.Part
-	done        Restored
+	// readOnly are the sorted paths that pods mount read-only. Backups omit them by default.
+	readOnly []string
+	done     Restored
 }
 
 func (r *restoration) run(ctx context.Context) (err error) {
@@ -191,6 +196,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	r.readOnly = sets.List(sets.New(store.ReadOnly...))
 	restored := nodestate.ObjectsOf(store)
 	present := r.presentObjects()
 	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)

@@ -125,6 +125,22 @@ func TestRestoreOffersWhatLinkedDirectoriesLack(t *testing.T) {
 	}
 }
 
+func TestRestoreNamesMissingReadOnlyMounts(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	const missing = "/srv/holdfast-test/nginx.conf"
+	for name, path := range map[string]string{"missing": missing, "present": "/etc", "restored": n.ManifestDir() + "/web.yaml", "socket": "/run/gone.sock"} {
+		n.Put("deployments/web/"+name, `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "`+name+`"},
+			"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v", "readOnly": true}]}],
+			"volumes": [{"name": "v", "hostPath": {"path": "`+path+`"}}]}}}}`)
+	}
+	source := snapshotOf(n)
+	testkit.Must(t, os.Remove(n.ManifestDir()+"/web.yaml"))
+
+	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, []string{missing}) {
+		t.Errorf("got %v, want only %s", got, missing)
+	}
+}
+
 func TestRestoreLeavesVolumeBesideManifests(t *testing.T) {
 	n := backuptest.NewNode(t, nodeconfig.Config{})
 	addWriter(n, n.ManifestDir()+"/db")

@@ -46,7 +46,8 @@ func (s *summary) addTemplate(value []byte) {
 		return
 	}
 
-	if len(hostvolume.List(pods.Annotations, pods.Spec)) > 0 || len(workload.PersistentClaims(&pods.Spec)) > 1 {
+	usesHost := len(hostvolume.List(pods.Annotations, pods.Spec)) > 0 || len(hostvolume.ReadOnly(pods.Spec)) > 0
+	if usesHost || len(workload.PersistentClaims(&pods.Spec)) > 1 {
 		s.templates = append(s.templates, template{health.Object{Kind: kind.Kind, Namespace: meta.GetNamespace(), Name: meta.GetName()}, pods})
 	}
 }
@@ -69,6 +70,9 @@ func (s *summary) addVolumes(podSecurity string) error {
 
 	for _, t := range s.templates {
 		names := s.Host.Add(policy, t.object, t.PodTemplateSpec)
+		if paths := hostvolume.ReadOnly(t.Spec); len(paths) > 0 && policy.Admits(t.object.Namespace, t.PodTemplateSpec) {
+			s.ReadOnly = append(s.ReadOnly, paths...)
+		}
 		for _, claim := range workload.PersistentClaims(&t.Spec) {
 			names = append(names, t.object.Namespace+"/"+claim)
 		}

@@ -57,6 +57,8 @@ type Contents struct {
 	Host coverage.HostUsage
 	// WritableSince has the age of the paths in Host.Writable.
 	WritableSince claimdata.FirstTimes
+	// ReadOnly has the owner's paths that the admitted pods and workloads mount read-only.
+	ReadOnly []string
 	// Mounts has the volumes of the running containers.
 	Mounts claimdata.PodMounts
 	// VolumesOfPods has the claims, as NAMESPACE/NAME, and the host paths of each pod that has more than one.

@@ -68,6 +68,17 @@ func Writable(spec corev1.PodSpec) (paths []string) {
 	return paths
 }
 
+// ReadOnly returns the paths of the owner's files and directories that a pod or a template can only read.
+func ReadOnly(spec corev1.PodSpec) (paths []string) {
+	writable := mountedWritable(spec)
+	for _, v := range spec.Volumes {
+		if v.HostPath != nil && !writable[v.Name] && ClassOf(v.HostPath).NeedsBackup() {
+			paths = append(paths, path.Clean(v.HostPath.Path))
+		}
+	}
+	return paths
+}
+
 // IsNFS reports whether the volume is an NFS export that a pod mounts without a claim.
 func (v Volume) IsNFS() bool { return strings.HasPrefix(v.Path, "nfs://") }
 
