@@ -20,8 +20,8 @@ import (
 
 // A lister adds the files of directories to a State. It follows symlinks, as the directories' consumers do.
 //
-// Owners who come from Compose keep data next to their manifests. Such a directory is a volume, with backups of its
-// own, so only the files that the node uses are listed. A symlink to a directory is followed if the node uses it.
+// Owners who come from Compose keep data next to their manifests. So of a pod's volume, which has backups of its own,
+// and of the target of a symlink, which may have a whole library, only the files that the node uses are listed.
 type lister struct {
 	*State
 	Options
@@ -56,7 +56,7 @@ type place struct {
 	given    string   // its path as it was reached
 	path     string   // its path in a real directory
 	links    []string // the paths of the symlinks that have led to it
-	inVolume bool
+	onlyUsed bool     // it is in a volume or behind a symlink
 }
 
 // addTree lists the files under dir, with the prefix name.
@@ -88,9 +88,10 @@ func (l lister) addDir(dir place) error {
 }
 
 func (l lister) addEntry(p place, e fs.DirEntry) error {
-	p.inVolume = p.inVolume || e.IsDir() && l.isVolume(p)
+	isVolume := slices.Contains(l.Host.Writable, p.path) || slices.Contains(l.Host.Writable, p.given)
+	p.onlyUsed = p.onlyUsed || e.IsDir() && isVolume
 	isIgnoreFile := e.Name() == manifestdir.IgnoreFile && e.Type().IsRegular()
-	if p.inVolume && !isIgnoreFile {
+	if p.onlyUsed && !isIgnoreFile {
 		if used, err := l.used(); err != nil || !used.Has(p.path) {
 			return err
 		}
@@ -130,23 +131,20 @@ func (l lister) addLink(link place) error {
 	target := link
 	target.path = fspath.Real(link.path)
 	target.links = append(slices.Clip(link.links), link.path)
-	target.inVolume = link.inVolume || l.isVolume(target)
-	if slices.ContainsFunc(target.links, func(followed string) bool { return fspath.Within(followed, target.path) }) {
-		l.Omit(link.path, "it is a symlink to a directory above it")
-		return nil
-	}
+	target.onlyUsed = true
 
 	used, err := l.used()
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	if !used.Has(link.path) {
+	case slices.ContainsFunc(target.links, func(followed string) bool { return fspath.Within(followed, target.path) }):
+		l.Omit(link.path, "it is a symlink to a directory above it")
+		return nil
+	case !used.Has(link.path):
 		l.Omit(link.path, "it is a symlink to a directory from which the node reads no manifest")
 		return nil
+	case !link.onlyUsed:
+		l.Omit(link.path, "it is a symlink, so the backup has only the files that the node reads there")
 	}
 	return l.addDir(target)
-}
-
-func (l lister) isVolume(dir place) bool {
-	return slices.Contains(l.Host.Writable, dir.path) || slices.Contains(l.Host.Writable, dir.given)
 }

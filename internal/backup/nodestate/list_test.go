@@ -58,10 +58,10 @@ func TestManifestsBesideData(t *testing.T) {
 			volumes: "m/db",
 		},
 		"a linked application": {
-			files:   tree{"wiki/app.yaml": doc, "wiki/.env": "", "wiki/db/table": ""},
+			files:   tree{"wiki/app.yaml": doc, "wiki/films/film.mkv": "", "wiki/db/table": ""},
 			links:   tree{"m/wiki": "wiki", "m/.unused": "wiki", "wiki/back": "m"},
 			volumes: "wiki/db",
-			want:    "m/wiki/.env m/wiki/app.yaml",
+			want:    "m/wiki/app.yaml",
 		},
 		"a linked application that is invalid": {
 			files: tree{"wiki/app.yaml": doc + "dat: 1\n"},
@@ -69,16 +69,14 @@ func TestManifestsBesideData(t *testing.T) {
 			want:  "m/wiki/app.yaml",
 		},
 		"a linked application with a chart": {
-			files:   tree{"shop/app.yaml": chart, "shop/chart/Chart.yaml": "name: a\n", "shop/table": ""},
-			links:   tree{"m/shop": "shop"},
-			volumes: "shop",
-			want:    "m/shop/app.yaml m/shop/chart/Chart.yaml",
+			files: tree{"shop/app.yaml": chart, "shop/chart/Chart.yaml": "name: a\n", "shop/table": ""},
+			links: tree{"m/shop": "shop"},
+			want:  "m/shop/app.yaml m/shop/chart/Chart.yaml",
 		},
-		"a linked volume": {
-			files:   tree{"wiki/app.yaml": doc, "wiki/table": ""},
-			links:   tree{"m/wiki": "wiki"},
-			volumes: "wiki",
-			want:    "m/wiki/app.yaml",
+		"the inputs of a linked kustomization": {
+			files: tree{"wiki/kustomization.yaml": "secretGenerator: [{name: a, envs: [.env]}]\n", "wiki/.env": "A=1\n", "wiki/dump.sql": ""},
+			links: tree{"m/wiki": "wiki"},
+			want:  "m/wiki/.env m/wiki/kustomization.yaml",
 		},
 		"manifests behind a second link": {
 			files: tree{"wiki/app.yaml": doc},
