@@ -383,9 +383,9 @@ func TestScheduledBackupsOfDisks(t *testing.T) {
 		fill("a-mistake-that-is-longer-than-the-original")
 		n.holdfast("restore", "--latest", "--overwrite", "--claim", "image", "--claim", "disk", "--claim", "raw")
 		image := n.mustShell("holdfast volume export raw 2>/dev/null | tar -xO | tr -d '\\0'")
-		for _, got := range []string{n.noteOf("image"), n.noteOf("disk"), image} {
+		for claim, got := range map[string]string{"image": n.noteOf("image"), "disk": n.noteOf("disk"), "raw": image} {
 			if !strings.HasPrefix(got, mode+"\n") {
-				t.Errorf("%s: a claim has %q", mode, got)
+				t.Errorf("%s: claim %s has %q", mode, claim, got)
 			}
 		}
 	}

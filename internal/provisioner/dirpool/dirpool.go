@@ -246,15 +246,17 @@ func (p Pool) Transfer(from, to string, r Record) error {
 
 // Resize sets the size of a volume, in bytes. The volume may be in use.
 func (p Pool) Resize(name string, size int64) error {
-	r, err := readRecord(p.volume(name))
-	if err != nil {
-		return err
-	}
-	if err := r.setLimit(p.volume(name), size); err != nil {
-		return err
-	}
-	r.Bytes = size
-	return r.write(p.volume(name))
+	return p.withSwapLock(func() error {
+		r, err := readRecord(p.volume(name))
+		if err != nil {
+			return err
+		}
+		if err := r.setLimit(p.volume(name), size); err != nil {
+			return err
+		}
+		r.Bytes = size
+		return r.write(p.volume(name))
+	})
 }
 
 // Discard moves a volume to the purging directory, from which it cannot be undeleted. The error

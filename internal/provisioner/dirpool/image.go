@@ -40,8 +40,10 @@ func (p Pool) Attach(name string) error {
 	if _, err := os.Lstat(i.mountPoint()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := i.mount(); err != nil {
-		return err
+	if !i.mounted() {
+		if err := p.withSwapLock(i.mount); err != nil {
+			return err
+		}
 	}
 	if !i.reservation().UnsafeIO {
 		return nil

@@ -2,11 +2,14 @@ package dirpool
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -91,6 +94,45 @@ func TestImageIsAttachedConcurrently(t *testing.T) {
 		}
 		attach.Wait()
 		testkit.Must(t, errors.Join(errs...))
+	}
+}
+
+// The agent mounts the image that a restore has just unmounted in order to replace it.
+func TestImageIsAttachedDuringItsReplacement(t *testing.T) {
+	p, tools := imagePool(t), t.TempDir()
+	create(t, p, mib, QuotaImage)
+	record, err := p.Record(name)
+	testkit.Must(t, err)
+	built := filepath.Join(string(p), ".built")
+	record, err = Build(built, record, QuotaImage, func(dir string) error { return os.WriteFile(dir+"/restored", nil, 0o600) })
+	testkit.Must(t, err)
+	testkit.Must(t, p.Detach(name))
+
+	checking, proceed := tools+"/checking", tools+"/proceed"
+	testkit.Must(t, errors.Join(unix.Mkfifo(checking, 0o600), unix.Mkfifo(proceed, 0o600)))
+	testkit.Must(t, os.WriteFile(tools+"/e2fsck", fmt.Appendf(nil, "#!/bin/sh\n: >%s; cat %s\n", checking, proceed), 0o700))
+	t.Setenv("PATH", tools+":"+os.Getenv("PATH"))
+	attached, swapped := make(chan error, 1), make(chan error, 1)
+	go func() { attached <- p.Attach(name) }()
+	_, err = os.ReadFile(checking)
+	testkit.Must(t, err)
+
+	go func() { swapped <- p.Swap(name, built, record, p.replacedName(name), time.Hour) }()
+	waitsForLock := regexp.MustCompile(fmt.Sprintf(`-> FLOCK .* %d `, os.Getpid()))
+	testkit.Eventually(t, "the swap to end or to wait", func() error {
+		locks, err := os.ReadFile("/proc/locks")
+		if err == nil && len(swapped) == 0 && !waitsForLock.Match(locks) {
+			return errors.New("it is still working")
+		}
+		return err
+	})
+	testkit.Must(t, os.WriteFile(proceed, nil, 0o600))
+	testkit.Must(t, errors.Join(<-attached, <-swapped))
+
+	testkit.Must(t, os.Remove(tools+"/e2fsck"))
+	testkit.Must(t, p.Attach(name))
+	if _, err := os.Stat(p.Path(name) + "/restored"); err != nil {
+		t.Errorf("the volume shows the replaced image: %v", err)
 	}
 }
 

@@ -154,7 +154,8 @@ func (p Pool) FinishSwaps() error {
 	})
 }
 
-// withSwapLock prevents the agent from completing a swap on which a command is still working.
+// withSwapLock keeps a command's swap apart from what the agent does to a volume in several steps. The agent could
+// otherwise complete the same swap, or mount the old image over the new one.
 func (p Pool) withSwapLock(do func() error) error {
 	dir, err := os.Open(string(p))
 	if err != nil {
