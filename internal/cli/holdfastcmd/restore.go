@@ -489,7 +489,7 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", index.ManifestDir, in.ManifestDir())
 	}
 	for _, link := range done.DifferentLinks {
-		fmt.Fprintf(out, "%s is a symlink, so its target is unchanged, although it differs from the backup.\n", filepath.Join(in.ManifestDir(), link))
+		fmt.Fprintf(out, "%s is a symlink, so the restore has not written to its target, which is missing or differs from the backup.\n", filepath.Join(in.ManifestDir(), link))
 		fmt.Fprintf(out, "To run the backup's version, copy it from %s before you start the node.\n", in.Path(instance.RestoredManifests, link))
 	}
 	for _, pool := range done.Inherited {
