@@ -80,6 +80,9 @@ type Index struct {
 	Mounts []presence.Record `json:"mounts,omitempty"`
 	// Parts are set for a backup in a repository, whose archive has no volumes.
 	Parts []Part `json:"parts,omitempty"`
+
+	// Permissions are absent from the backups of 0.11.0 and earlier.
+	Permissions []Permission `json:"permissions,omitempty"`
 }
 
 // A Part is the restic snapshot of a claim, a host directory or the images in a repository.
@@ -179,6 +182,18 @@ type Entry struct {
 	Mode   fs.FileMode `json:"mode"`
 	Size   int64       `json:"size"`
 	SHA256 string      `json:"sha256"` // hexadecimal
+}
+
+// UsualDirMode is the mode of a directory below the manifest directory, unless it has a [Permission].
+const UsualDirMode fs.FileMode = 0o755
+
+// A Permission describes a file or directory below the manifest directory that does not belong to root, or a
+// directory there with another mode than UsualDirMode. Pods that mount it may depend on either.
+type Permission struct {
+	Name string      `json:"name"` // as in an Entry
+	Mode fs.FileMode `json:"mode"`
+	UID  int         `json:"uid"`
+	GID  int         `json:"gid"`
 }
 
 // Missing returns the omissions to report to the operator. A disk inside a volume is not missing if the backup

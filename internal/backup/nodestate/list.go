@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -103,6 +104,9 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 
 	isLink := e.Type() == fs.ModeSymlink
 	info, err := os.Stat(p.path)
+	if err == nil && fspath.Below(p.name, archive.ManifestsName) {
+		l.addPermission(p.name, info)
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && isLink:
 		l.Omit(p.path, "it is a dangling symlink")
@@ -124,6 +128,15 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 		l.Files = append(l.Files, File{Name: p.name, Path: p.path})
 	}
 	return nil
+}
+
+// addPermission records the owner and mode of an entry, if a restore would otherwise change them.
+func (l lister) addPermission(name string, info fs.FileInfo) {
+	stat := info.Sys().(*syscall.Stat_t)
+	p := archive.Permission{Name: name, Mode: info.Mode().Perm(), UID: int(stat.Uid), GID: int(stat.Gid)}
+	if p.UID != 0 || p.GID != 0 || info.IsDir() && p.Mode != archive.UsualDirMode {
+		l.Index.Permissions = append(l.Index.Permissions, p)
+	}
 }
 
 // addLink is addDir for a symlink to a directory.

@@ -151,18 +151,25 @@ func copyFile(w io.Writer, file File) (archive.Entry, error) {
 	return archive.Entry{Name: file.Name, Mode: info.Mode().Perm(), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}, err
 }
 
-// Digest combines the digest of the store with the entries of the other files. It omits git's own
-// files, which change with every fetch.
+// Digest combines the digest of the store with the entries and permissions of the other files. It
+// omits git's own files, which change with every fetch.
 func (s *State) Digest(entries []archive.Entry) string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, s.storeDigest)
 	for _, e := range entries {
-		if !strings.Contains(e.Name, "/"+archive.GitDir+"/") {
+		if !isOfGit(e.Name) {
 			fmt.Fprintf(hash, "%q %v %s\n", e.Name, e.Mode, e.SHA256)
+		}
+	}
+	for _, p := range s.Index.Permissions {
+		if !isOfGit(p.Name) {
+			fmt.Fprintf(hash, "%q %v %d:%d\n", p.Name, p.Mode, p.UID, p.GID)
 		}
 	}
 	return hex.EncodeToString(hash.Sum(nil))
 }
+
+func isOfGit(name string) bool { return strings.Contains(name, "/"+archive.GitDir+"/") }
 
 // WithContent completes the index, and runs use with a reader of the content of all its files. The
 // checksums come first in a backup, and the node may change a file at any time, so the content is

@@ -3,6 +3,7 @@ package restore
 import (
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -25,6 +26,9 @@ func (r *restoration) stageManifests(writable []string) error {
 	staged := r.stage.Path(archive.ManifestsName)
 	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return err
+	}
+	if err := setPermissions(staged, r.backup.Index.Permissions); err != nil {
+		return fmt.Errorf("set the owners and modes of the manifests: %w", err)
 	}
 	present := r.in.ManifestDir()
 	if isExternalDir(present) { // The node does not own such a directory, and must not replace it.
@@ -52,6 +56,36 @@ func (r *restoration) stageManifests(writable []string) error {
 		}
 		return err
 	})
+}
+
+// setPermissions gives what is below the staged manifest directory its owners and modes, so that pods can read what
+// they mount of it. The directory itself stays private.
+func setPermissions(staged string, permissions []archive.Permission) error {
+	root, err := os.OpenRoot(staged)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	err = fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || name == "." || !d.IsDir() {
+			return err
+		}
+		return root.Chmod(name, archive.UsualDirMode)
+	})
+	if err != nil {
+		return err
+	}
+	for _, p := range permissions {
+		name := strings.TrimPrefix(p.Name, archive.ManifestsName+"/")
+		err := root.Chown(name, p.UID, p.GID)
+		if err == nil {
+			err = root.Chmod(name, p.Mode.Perm())
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // A backup has no empty directories.
+			return err
+		}
+	}
+	return nil
 }
 
 // stageLink retains a link in the manifest directory if it will still lead to something. Otherwise the backup's copy of

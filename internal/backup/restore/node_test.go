@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -121,6 +122,40 @@ func TestRestoreOffersWhatLinkedDirectoriesLack(t *testing.T) {
 	} {
 		if diff := cmp.Diff(backuptest.ReadTree(t, dir), want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", dir, diff)
+		}
+	}
+}
+
+// A pod that does not run as root may mount a file or a subdirectory of the manifest directory.
+func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
+	uid, gid := os.Getuid(), os.Getgid()
+	other := uid
+	if uid == 0 {
+		other = 101
+	}
+	want := []archive.Permission{
+		{Name: ".", Mode: 0o700, UID: uid, GID: gid},
+		{Name: "web", Mode: 0o755, UID: uid, GID: gid},
+		{Name: "web/html", Mode: 0o750, UID: other, GID: gid},
+		{Name: "web/html/index.html", Mode: 0o644, UID: uid, GID: gid},
+		{Name: "web/private", Mode: 0o700, UID: uid, GID: gid},
+		{Name: "web/private/key", Mode: 0o600, UID: other, GID: gid},
+	}
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"web/html/index.html": "page", "web/private/key": "key"})
+	testkit.Must(t, os.Mkdir(n.ManifestDir()+"/empty", 0o700)) // It has a permission, but is not restored.
+	for _, p := range want {
+		path := filepath.Join(n.ManifestDir(), p.Name)
+		testkit.Must(t, os.Chown(path, p.UID, p.GID))
+		testkit.Must(t, os.Chmod(path, p.Mode))
+	}
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
+	for _, p := range want {
+		var stat syscall.Stat_t
+		testkit.Must(t, syscall.Stat(filepath.Join(n.ManifestDir(), p.Name), &stat))
+		if got := (archive.Permission{Name: p.Name, Mode: fs.FileMode(stat.Mode).Perm(), UID: int(stat.Uid), GID: int(stat.Gid)}); got != p {
+			t.Errorf("got %+v, want %+v", got, p)
 		}
 	}
 }
