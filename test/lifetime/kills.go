@@ -60,7 +60,7 @@ func killRestoreClaim(m *model, arg string) []string {
 // killRestore starts the node after a restore that was killed, without repeating the restore.
 func killRestore(m *model, point string) []string {
 	m.last.losesAPI = true
-	return []string{
+	commands := []string{
 		backUp + nightlyCommand,
 		writeRecords,
 		down,
@@ -68,4 +68,8 @@ func killRestore(m *model, point string) []string {
 		maybeRolledBack + m.runningDirectoryClaims(),
 		start,
 	}
+	if m.schedulesBackups {
+		commands = append(commands, until("kubectl get nodes"), acceptUnfinishedRestore)
+	}
+	return commands
 }

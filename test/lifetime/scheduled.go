@@ -15,9 +15,9 @@ const (
 
 const backUpNow = "holdfast backup --now"
 
-// acceptUnfinishedRestore is the remedy that status prints after a killed restore of a claim. Until the
-// operator follows it, every scheduled backup omits that claim and is reported as incomplete.
-const acceptUnfinishedRestore = "rm -f " + rootDir + "/.restore-claims-unfinished"
+// acceptUnfinishedRestore is the remedy that status prints after a killed restore of the node or of a claim.
+// Until the operator follows it, every scheduled backup fails, or omits that claim.
+const acceptUnfinishedRestore = "rm -f " + rootDir + "/.restore-unfinished " + rootDir + "/.restore-claims-unfinished"
 
 // backupSettings returns the section backups. Its runs are so frequent that they meet all other steps.
 func (m *model) backupSettings() string {
