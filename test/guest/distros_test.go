@@ -98,10 +98,12 @@ func TestDistributions(t *testing.T) {
 			"cd /sys/fs/cgroup/runtime.slice; cat memory.max pids.max cpu.weight":         "536870912\n500\n39",
 			"cd /sys/fs/cgroup/system.slice; await grep -x 20 cpu.weight; cat memory.max": "20\nmax",
 			"cat " + pod + "/cpu.max": "25000 50000",
-			"cat /proc/$(systemctl show --value -p MainPID kubelet)/cgroup":                      "0::/podruntime/kubelet",
-			"await test -S /var/lib/kubelet/device-plugins/kubelet.sock":                         "",
-			"iptables -t mangle -S KUBE-IPTABLES-HINT":                                           "-N KUBE-IPTABLES-HINT",
-			api + "/logs/'?query=kubelet&boot=0&tailLines=1&pattern=only.static' | grep -c only": "1",
+			"cat /proc/$(systemctl show --value -p MainPID kubelet)/cgroup": "0::/podruntime/kubelet",
+			"await test -S /var/lib/kubelet/device-plugins/kubelet.sock":    "",
+			"iptables -t mangle -S KUBE-IPTABLES-HINT":                      "-N KUBE-IPTABLES-HINT",
+			// The journal lags behind the kubelet, and a query has a time limit.
+			`logged() { [ "$(` + api + `/logs/'?query=kubelet&boot=0&tailLines=1&pattern=only.static' | grep -c only)" = 1 ]; }
+			await logged`: "",
 			// The watchdog is pinged also from outside the unit's cgroup.
 			`ping() { systemctl show --value -p WatchdogTimestampMonotonic kubelet; }; first=$(ping)
 			pinged() { [ "$(ping)" != "$first" ]; }; await pinged`: "",
