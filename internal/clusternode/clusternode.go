@@ -250,12 +250,13 @@ func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *in
 const stateDir = "state"
 
 func (n *Node) createDirs() error {
-	for path, mode := range map[string]os.FileMode{
-		n.cfg.Root: 0o750, filepath.Join(n.cfg.Root, stateDir): 0o700, n.cfg.Kubelet.PodLogsDir: 0o755,
-	} {
-		if err := os.MkdirAll(path, mode); err != nil {
-			return fmt.Errorf("create the node's directories: %w", err)
-		}
+	err := errors.Join(
+		os.MkdirAll(n.cfg.Root, 0o750),
+		os.MkdirAll(filepath.Join(n.cfg.Root, stateDir), 0o700),
+		os.MkdirAll(n.cfg.Kubelet.PodLogsDir, 0o755),
+	)
+	if err != nil {
+		return fmt.Errorf("create the node's directories: %w", err)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	_ "embed" // the template
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -212,15 +213,17 @@ func (c Config) write() (hash string, err error) {
 	}
 
 	netDir := filepath.Join(c.cniDir(), "net.d")
-	for dir, mode := range map[string]os.FileMode{
+	modes := map[string]os.FileMode{
 		c.containerdDir():         0o711,
 		c.certsDir():              0o755,
 		netDir:                    0o755,
 		filepath.Dir(c.logFile()): 0o750,
 		c.RunDir:                  0o711,
 		c.shimSocketDir():         0o700,
-	} {
-		if err := os.MkdirAll(dir, mode); err != nil {
+	}
+	// Parents come first, or they would get the modes of their children.
+	for _, dir := range slices.Sorted(maps.Keys(modes)) {
+		if err := os.MkdirAll(dir, modes[dir]); err != nil {
 			return "", err
 		}
 	}

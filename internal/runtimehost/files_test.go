@@ -11,6 +11,8 @@ import (
 	"testing/fstest"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -135,6 +137,23 @@ func TestWrite(t *testing.T) {
 	data, err := os.ReadFile(c.configFile())
 	if err != nil || !strings.Contains(string(data), "version = 4") {
 		t.Errorf("the configuration was not written again: %q, %v", data, err)
+	}
+}
+
+// A pod with its own user namespace reaches its root filesystem through the run directory.
+func TestWriteKeepsRunDirSearchable(t *testing.T) {
+	c := sampleConfig()
+	c.RootDir, c.RuntimeDir = t.TempDir(), t.TempDir()
+	testkit.Must(t, os.WriteFile(c.binary("containerd"), nil, 0o755))
+	for range 50 { // The directories are in a map, whose order varies.
+		c.RunDir = filepath.Join(t.TempDir(), "run")
+		_, err := c.write()
+		testkit.Must(t, err)
+		info, err := os.Stat(c.RunDir)
+		testkit.Must(t, err)
+		if got := info.Mode().Perm(); got != 0o711 {
+			t.Fatalf("got the mode %04o, want 0711", got)
+		}
 	}
 }
 
