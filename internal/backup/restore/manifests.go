@@ -27,7 +27,7 @@ func (r *restoration) stageManifests(writable []string) error {
 	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return err
 	}
-	if err := setPermissions(staged, r.backup.Index.Permissions); err != nil {
+	if err := setPermissions(staged, r.backup.Permissions); err != nil {
 		return fmt.Errorf("set the owners and modes of the manifests: %w", err)
 	}
 	present := r.in.ManifestDir()
@@ -60,12 +60,12 @@ func (r *restoration) stageManifests(writable []string) error {
 
 // setPermissions gives what is below the staged manifest directory its owners and modes, so that pods can read what
 // they mount of it. The directory itself stays private.
-func setPermissions(staged string, permissions []archive.Permission) error {
+func setPermissions(staged string, permissions []archive.Permission) (err error) {
 	root, err := os.OpenRoot(staged)
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer func() { err = errors.Join(err, root.Close()) }()
 	err = fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || name == "." || !d.IsDir() {
 			return err
