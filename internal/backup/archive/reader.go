@@ -342,7 +342,8 @@ func (r *Reader) copyFile(w io.Writer, e Entry) error {
 	if err != nil {
 		return fmt.Errorf("%w: %s is missing: %w", ErrDamaged, e.Name, err)
 	}
-	if header.Name != e.Name || header.Typeflag != tar.TypeReg {
+	// The index is JSON, in which each byte that is not UTF-8 has become U+FFFD, as it does in a rune.
+	if !slices.Equal([]rune(header.Name), []rune(e.Name)) || header.Typeflag != tar.TypeReg {
 		return fmt.Errorf("%w: found %q, want %q", ErrDamaged, header.Name, e.Name)
 	}
 	hash := sha256.New()

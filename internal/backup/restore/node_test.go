@@ -160,6 +160,16 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 	}
 }
 
+func TestRestoreOfNameThatIsNotUTF8(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"caf\xe9/menu.html": "soup"})
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
+	if got, err := os.ReadFile(n.ManifestDir() + "/caf\uFFFD/menu.html"); string(got) != "soup" {
+		t.Errorf("got %q, %v; want the file, with a replacement character in its path", got, err)
+	}
+}
+
 func TestRestoreNamesMissingReadOnlyMounts(t *testing.T) {
 	n := backuptest.NewNode(t, nodeconfig.Config{})
 	const missing = "/srv/holdfast-test/nginx.conf"
