@@ -184,6 +184,9 @@ type Entry struct {
 	SHA256 string      `json:"sha256"` // hexadecimal
 }
 
+// IndexedName returns a file's name as it is read from an index, whose JSON has U+FFFD for each byte that is not UTF-8.
+func IndexedName(name string) string { return string([]rune(name)) }
+
 // UsualDirMode is the mode of a directory below the manifest directory, unless it has a [Permission].
 const UsualDirMode fs.FileMode = 0o755
 

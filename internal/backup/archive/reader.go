@@ -312,10 +312,14 @@ func (r *Reader) extractFile(root *os.Root, e Entry) error {
 	if !filepath.IsLocal(e.Name) {
 		return fmt.Errorf("%w: the path %q leads outside the root directory", ErrDamaged, e.Name)
 	}
-	if err := root.MkdirAll(filepath.Dir(e.Name), 0o700); err != nil {
+	name, err := r.nextFile(e)
+	if err != nil {
 		return err
 	}
-	f, err := root.OpenFile(e.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err := root.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -329,23 +333,31 @@ func (r *Reader) extractFile(root *os.Root, e Entry) error {
 // SkipFiles verifies the indexed files without unpacking them.
 func (r *Reader) SkipFiles() error {
 	for _, e := range r.Files {
-		if err := r.copyFile(io.Discard, e); err != nil {
+		_, err := r.nextFile(e)
+		if err == nil {
+			err = r.copyFile(io.Discard, e)
+		}
+		if err != nil {
 			return fmt.Errorf("read %s: %w", r.name, err)
 		}
 	}
 	return nil
 }
 
-// copyFile copies the next file, which must match e, to w.
-func (r *Reader) copyFile(w io.Writer, e Entry) error {
+// nextFile advances to the next file, which must be that of e, and returns its exact name.
+func (r *Reader) nextFile(e Entry) (string, error) {
 	header, err := r.archive.Next()
 	if err != nil {
-		return fmt.Errorf("%w: %s is missing: %w", ErrDamaged, e.Name, err)
+		return "", fmt.Errorf("%w: %s is missing: %w", ErrDamaged, e.Name, err)
 	}
-	// The index is JSON, in which each byte that is not UTF-8 has become U+FFFD, as it does in a rune.
-	if !slices.Equal([]rune(header.Name), []rune(e.Name)) || header.Typeflag != tar.TypeReg {
-		return fmt.Errorf("%w: found %q, want %q", ErrDamaged, header.Name, e.Name)
+	if IndexedName(header.Name) != e.Name || header.Typeflag != tar.TypeReg {
+		return "", fmt.Errorf("%w: found %q, want %q", ErrDamaged, header.Name, e.Name)
 	}
+	return header.Name, nil
+}
+
+// copyFile copies the content of the current file, which must match e, to w.
+func (r *Reader) copyFile(w io.Writer, e Entry) error {
 	hash := sha256.New()
 	size, err := io.Copy(io.MultiWriter(w, hash), damageReader{r.archive})
 	if err != nil {

@@ -60,32 +60,24 @@ func (r *restoration) stageManifests(writable []string) error {
 
 // setPermissions gives what is below the staged manifest directory its owners and modes, so that pods can read what
 // they mount of it. The directory itself stays private.
-func setPermissions(staged string, permissions []archive.Permission) (err error) {
-	root, err := os.OpenRoot(staged)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, root.Close()) }()
-	err = fs.WalkDir(root.FS(), ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || name == "." || !d.IsDir() {
-			return err
-		}
-		return root.Chmod(name, archive.UsualDirMode)
-	})
-	if err != nil {
-		return err
-	}
+func setPermissions(staged string, permissions []archive.Permission) error {
+	recorded := map[string]archive.Permission{}
 	for _, p := range permissions {
-		name := strings.TrimPrefix(p.Name, archive.ManifestsName+"/")
-		err := root.Chown(name, p.UID, p.GID)
-		if err == nil {
-			err = root.Chmod(name, p.Mode.Perm())
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // A backup has no empty directories.
+		recorded[p.Name] = p
+	}
+	// The stage has no symlinks yet.
+	return filepath.WalkDir(staged, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || path == staged {
 			return err
 		}
-	}
-	return nil
+		if p, ok := recorded[archive.IndexedName(archive.ManifestsName+strings.TrimPrefix(path, staged))]; ok {
+			return errors.Join(os.Chown(path, p.UID, p.GID), os.Chmod(path, p.Mode.Perm()))
+		}
+		if d.IsDir() {
+			return os.Chmod(path, archive.UsualDirMode)
+		}
+		return nil
+	})
 }
 
 // stageLink retains a link in the manifest directory if it will still lead to something. Otherwise the backup's copy of

@@ -160,13 +160,23 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 	}
 }
 
-func TestRestoreOfNameThatIsNotUTF8(t *testing.T) {
+func TestRestoreOfNamesThatAreNotUTF8(t *testing.T) {
 	n := backuptest.NewNode(t, nodeconfig.Config{})
-	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"caf\xe9/menu.html": "soup"})
+	dir := n.ManifestDir() + "/caf\xe9"
+	want := map[string]string{"\xe4.html": "soup", "\xf6.html": "cake"} // The index has one name for both.
+	backuptest.WriteTree(t, dir, want)
+	testkit.Must(t, os.Chmod(dir, 0o750))
+	source := snapshotOf(n)
+	testkit.Must(t, os.RemoveAll(dir))
 
-	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
-	if got, err := os.ReadFile(n.ManifestDir() + "/caf\uFFFD/menu.html"); string(got) != "soup" {
-		t.Errorf("got %q, %v; want the file, with a replacement character in its path", got, err)
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if diff := cmp.Diff(backuptest.ReadTree(t, dir), want); diff != "" {
+		t.Errorf("files (-got +want):\n%s", diff)
+	}
+	info, err := os.Stat(dir)
+	testkit.Must(t, err)
+	if got := info.Mode().Perm(); got != 0o750 {
+		t.Errorf("got the mode %04o, want 0750", got)
 	}
 }
 
