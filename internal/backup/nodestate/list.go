@@ -134,6 +134,9 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 func (l lister) addPermission(name string, info fs.FileInfo) {
 	stat := info.Sys().(*syscall.Stat_t)
 	p := archive.Permission{Name: name, Mode: info.Mode().Perm(), UID: int(stat.Uid), GID: int(stat.Gid)}
+	if info.IsDir() {
+		p.Mode |= info.Mode() & (fs.ModeSetgid | fs.ModeSticky)
+	}
 	if p.UID != 0 || p.GID != 0 || info.IsDir() && p.Mode != archive.UsualDirMode {
 		l.Index.Permissions = append(l.Index.Permissions, p)
 	}

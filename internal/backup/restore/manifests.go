@@ -71,7 +71,7 @@ func setPermissions(staged string, permissions []archive.Permission) error {
 			return err
 		}
 		if p, ok := recorded[archive.IndexedName(archive.ManifestsName+strings.TrimPrefix(path, staged))]; ok {
-			return errors.Join(os.Chown(path, p.UID, p.GID), os.Chmod(path, p.Mode.Perm()))
+			return errors.Join(os.Chown(path, p.UID, p.GID), os.Chmod(path, p.Mode))
 		}
 		if d.IsDir() {
 			return os.Chmod(path, archive.UsualDirMode)
@@ -157,6 +157,30 @@ func (r *restoration) leaveVolumes(writable []string) error {
 		}
 	}
 	return nil
+}
+
+// A MissingMount is a path of the host that a pod mounts read-only.
+type MissingMount struct {
+	Path string
+	// Copy is where the restore has put it, if it was in a manifest directory that the restore does not write to.
+	Copy string
+}
+
+// missingMounts returns the read-only mounts that the host lacks after the commit.
+func (r *restoration) missingMounts() []MissingMount {
+	var missing []MissingMount
+	for _, path := range r.readOnly {
+		if exists(path) {
+			continue
+		}
+		mount := MissingMount{Path: path}
+		below, isBelow := fspath.Rel(path, r.done.Index.ManifestDir)
+		if restored := filepath.Join(r.done.Start.RestoredManifests, below); isBelow && exists(restored) {
+			mount.Copy = restored
+		}
+		missing = append(missing, mount)
+	}
+	return missing
 }
 
 // isExternalDir reports whether a directory is a mount point, or a link to a directory with files.

@@ -85,8 +85,8 @@ type Restored struct {
 	DifferentLinks []string
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
 	MissingFiles []prerequisite.Item
-	// MissingMounts are the paths that pods mount read-only, and that this host lacks after the restore.
-	MissingMounts []string
+	// MissingMounts are what pods mount read-only, and this host lacks after the restore.
+	MissingMounts []MissingMount
 	// Substitutions are the settings that name files of the restore's command line.
 	Substitutions []Substitution
 	// Accounts are the names of the backup's accounts whose revocation this host does not know of.
@@ -125,7 +125,7 @@ func Node(ctx context.Context, r NodeConfig) (done Restored, err error) {
 	if exists(aside) {
 		job.done.Aside = aside
 	}
-	job.done.MissingMounts = slices.DeleteFunc(job.readOnly, exists)
+	job.done.MissingMounts = job.missingMounts()
 	return job.done, err
 }
 

@@ -136,7 +136,7 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 	want := []archive.Permission{
 		{Name: ".", Mode: 0o700, UID: uid, GID: gid},
 		{Name: "web", Mode: 0o755, UID: uid, GID: gid},
-		{Name: "web/html", Mode: 0o750, UID: other, GID: gid},
+		{Name: "web/html", Mode: 0o750 | fs.ModeSetgid | fs.ModeSticky, UID: other, GID: gid},
 		{Name: "web/html/index.html", Mode: 0o644, UID: uid, GID: gid},
 		{Name: "web/private", Mode: 0o700, UID: uid, GID: gid},
 		{Name: "web/private/key", Mode: 0o600, UID: other, GID: gid},
@@ -152,9 +152,10 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
 	for _, p := range want {
-		var stat syscall.Stat_t
-		testkit.Must(t, syscall.Stat(filepath.Join(n.ManifestDir(), p.Name), &stat))
-		if got := (archive.Permission{Name: p.Name, Mode: fs.FileMode(stat.Mode).Perm(), UID: int(stat.Uid), GID: int(stat.Gid)}); got != p {
+		info, err := os.Stat(filepath.Join(n.ManifestDir(), p.Name))
+		testkit.Must(t, err)
+		stat := info.Sys().(*syscall.Stat_t)
+		if got := (archive.Permission{Name: p.Name, Mode: info.Mode() &^ fs.ModeDir, UID: int(stat.Uid), GID: int(stat.Gid)}); got != p {
 			t.Errorf("got %+v, want %+v", got, p)
 		}
 	}
@@ -191,8 +192,24 @@ func TestRestoreNamesMissingReadOnlyMounts(t *testing.T) {
 	source := snapshotOf(n)
 	testkit.Must(t, os.Remove(n.ManifestDir()+"/web.yaml"))
 
-	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, []string{missing}) {
+	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, []MissingMount{{Path: missing}}) {
 		t.Errorf("got %v, want only %s", got, missing)
+	}
+}
+
+func TestRestoreNamesItsCopyOfAMissingMount(t *testing.T) {
+	lost := filepath.Join(t.TempDir(), "stacks")
+	backuptest.WriteTree(t, lost, map[string]string{"site/index.html": "page"})
+	n := backuptest.NewNode(t, nodeconfig.Config{ManifestDir: lost})
+	n.Put("deployments/web/site", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "site"},
+		"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v", "readOnly": true}]}],
+		"volumes": [{"name": "v", "hostPath": {"path": "`+lost+`/site"}}]}}}}`)
+	source := snapshotOf(n)
+	testkit.Must(t, os.RemoveAll(lost))
+
+	want := []MissingMount{{Path: lost + "/site", Copy: n.ManifestDir() + "/site"}}
+	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

@@ -346,8 +346,12 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, file := range done.MissingFiles {
 		out.Step(fmt.Sprintf("Not in the backup: %s, which %s names: put your copy there before you start the node", file.Where, file.What))
 	}
-	for _, path := range done.MissingMounts {
-		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: put your copy there before you start the node", path))
+	for _, mount := range done.MissingMounts {
+		remedy := "put your copy there"
+		if mount.Copy != "" {
+			remedy = "copy it from " + mount.Copy
+		}
+		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: %s before you start the node", mount.Path, remedy))
 	}
 	if len(done.Accounts) > 0 {
 		out.Step("These accounts have access to the restored node: " + strings.Join(done.Accounts, ", ") +
