@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -118,12 +119,12 @@ func (w *world) called(what string) int {
 	return w.calls[what]
 }
 
-// notified returns the users notified since the last call.
+// notified returns the users notified since the last call, sorted: a Store notifies them in any order.
 func (w *world) notified() []types.UID {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	notified := w.changed
+	notified := slices.Sorted(slices.Values(w.changed))
 	w.changed = nil
 	return notified
 }
