@@ -8,6 +8,7 @@ package archive
 import (
 	"errors"
 	"io/fs"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 )
@@ -81,8 +83,13 @@ type Index struct {
 	// Parts are set for a backup in a repository, whose archive has no volumes.
 	Parts []Part `json:"parts,omitempty"`
 
-	// Permissions are absent from the backups of 0.11.0 and earlier.
+	// The fields below describe the manifest directory, of which pods may mount any part. They are absent from
+	// the backups of 0.11.0 and earlier.
+
+	// Permissions has the files and directories whose permissions are not the usual ones.
 	Permissions []Permission `json:"permissions,omitempty"`
+	// EmptyDirs are the directories that have none of Files.
+	EmptyDirs []ExactName `json:"emptyDirs,omitempty"`
 }
 
 // A Part is the restic snapshot of a claim, a host directory or the images in a repository.
@@ -184,19 +191,29 @@ type Entry struct {
 	SHA256 string      `json:"sha256"` // hexadecimal
 }
 
-// IndexedName returns a file's name as it is read from an index, whose JSON has U+FFFD for each byte that is not UTF-8.
-func IndexedName(name string) string { return string([]rune(name)) }
+// An ExactName is a name as in an Entry. It is stored with the escapes of a URL's path, because JSON has only UTF-8.
+type ExactName string
+
+// MarshalText implements [encoding.TextMarshaler].
+func (n ExactName) MarshalText() ([]byte, error) {
+	return []byte((&url.URL{Path: string(n)}).EscapedPath()), nil
+}
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (n *ExactName) UnmarshalText(text []byte) error {
+	name, err := url.PathUnescape(string(text))
+	*n = ExactName(name)
+	return err
+}
 
 // UsualDirMode is the mode of a directory below the manifest directory, unless it has a [Permission].
-const UsualDirMode fs.FileMode = 0o755
+const UsualDirMode = 0o755
 
-// A Permission describes a file or directory below the manifest directory that does not belong to root, or a
-// directory there with another mode than UsualDirMode. Pods that mount it may depend on either.
+// A Permission describes a file or directory below the manifest directory that does not belong to root or has an ACL,
+// or a directory there with another mode than UsualDirMode.
 type Permission struct {
-	Name string      `json:"name"` // as in an Entry
-	Mode fs.FileMode `json:"mode"`
-	UID  int         `json:"uid"`
-	GID  int         `json:"gid"`
+	Name ExactName `json:"name"`
+	fileperm.Permissions
 }
 
 // Missing returns the omissions to report to the operator. A disk inside a volume is not missing if the backup

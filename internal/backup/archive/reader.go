@@ -292,8 +292,8 @@ func (r *Reader) readIndex() error {
 	return nil
 }
 
-// ExtractFiles unpacks the indexed files into dir. It verifies every checksum and writes nothing
-// outside dir.
+// ExtractFiles unpacks the indexed files and empty directories into dir. It verifies every checksum and
+// writes nothing outside dir.
 func (r *Reader) ExtractFiles(dir string) (err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -302,6 +302,11 @@ func (r *Reader) ExtractFiles(dir string) (err error) {
 	defer func() { err = errors.Join(err, root.Close()) }()
 	for _, e := range r.Files {
 		if err := r.extractFile(root, e); err != nil {
+			return fmt.Errorf("read %s: %w", r.name, err)
+		}
+	}
+	for _, name := range r.EmptyDirs {
+		if err := root.MkdirAll(string(name), 0o700); err != nil {
 			return fmt.Errorf("read %s: %w", r.name, err)
 		}
 	}
@@ -350,7 +355,8 @@ func (r *Reader) nextFile(e Entry) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: %s is missing: %w", ErrDamaged, e.Name, err)
 	}
-	if IndexedName(header.Name) != e.Name || header.Typeflag != tar.TypeReg {
+	indexed := string([]rune(header.Name)) // JSON has U+FFFD for each byte that is not UTF-8.
+	if indexed != e.Name || header.Typeflag != tar.TypeReg {
 		return "", fmt.Errorf("%w: found %q, want %q", ErrDamaged, header.Name, e.Name)
 	}
 	return header.Name, nil

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 )
 
 // A lister adds the files of directories to a State. It follows symlinks, as the directories' consumers do.
@@ -60,6 +60,8 @@ type place struct {
 	onlyUsed bool     // it is in a volume or behind a symlink
 }
 
+func (p place) isBelowManifests() bool { return fspath.Below(p.name, archive.ManifestsName) }
+
 // addTree lists the files under dir, with the prefix name.
 func (l lister) addTree(dir, name string) error {
 	if err := l.addDir(place{name: name, given: dir, path: fspath.Real(dir)}); err != nil {
@@ -76,6 +78,7 @@ func (l lister) addDir(dir place) error {
 	if err != nil {
 		return err
 	}
+	filesBefore := len(l.Files)
 	for _, e := range entries {
 		p := dir
 		p.name = filepath.Join(dir.name, e.Name())
@@ -84,6 +87,10 @@ func (l lister) addDir(dir place) error {
 		if err := l.addEntry(p, e); err != nil {
 			return err
 		}
+	}
+	// With an empty directory in place of a volume or a link, pods would start without their data.
+	if len(l.Files) == filesBefore && dir.isBelowManifests() && !dir.onlyUsed {
+		l.Index.EmptyDirs = append(l.Index.EmptyDirs, archive.ExactName(dir.name))
 	}
 	return nil
 }
@@ -104,8 +111,8 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 
 	isLink := e.Type() == fs.ModeSymlink
 	info, err := os.Stat(p.path)
-	if err == nil && fspath.Below(p.name, archive.ManifestsName) {
-		l.addPermission(p.name, info)
+	if err == nil && p.isBelowManifests() {
+		err = l.addPermission(p, info)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && isLink:
@@ -130,16 +137,17 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 	return nil
 }
 
-// addPermission records the owner and mode of an entry, if a restore would otherwise change them.
-func (l lister) addPermission(name string, info fs.FileInfo) {
-	stat := info.Sys().(*syscall.Stat_t)
-	p := archive.Permission{Name: name, Mode: info.Mode().Perm(), UID: int(stat.Uid), GID: int(stat.Gid)}
-	if info.IsDir() {
-		p.Mode |= info.Mode() & (fs.ModeSetgid | fs.ModeSticky)
+// addPermission records the permissions of an entry, if a restore would otherwise change them.
+func (l lister) addPermission(entry place, info fs.FileInfo) error {
+	p, err := fileperm.Read(entry.path, info)
+	if err != nil {
+		return err
 	}
-	if p.UID != 0 || p.GID != 0 || info.IsDir() && p.Mode != archive.UsualDirMode {
-		l.Index.Permissions = append(l.Index.Permissions, p)
+	isRoots := p.UID == 0 && p.GID == 0 && !p.HasACL()
+	if !isRoots || info.IsDir() && p.Mode != archive.UsualDirMode {
+		l.Index.Permissions = append(l.Index.Permissions, archive.Permission{Name: archive.ExactName(entry.name), Permissions: p})
 	}
+	return nil
 }
 
 // addLink is addDir for a symlink to a directory.

@@ -151,8 +151,8 @@ func copyFile(w io.Writer, file File) (archive.Entry, error) {
 	return archive.Entry{Name: file.Name, Mode: info.Mode().Perm(), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}, err
 }
 
-// Digest combines the digest of the store with the entries and permissions of the other files. It
-// omits git's own files, which change with every fetch.
+// Digest combines the digest of the store with the entries of the other files, their permissions and
+// the empty directories. It omits git's own files, which change with every fetch.
 func (s *State) Digest(entries []archive.Entry) string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, s.storeDigest)
@@ -162,8 +162,13 @@ func (s *State) Digest(entries []archive.Entry) string {
 		}
 	}
 	for _, p := range s.Index.Permissions {
-		if !isOfGit(p.Name) {
-			fmt.Fprintf(hash, "%q %v %d:%d\n", p.Name, p.Mode, p.UID, p.GID)
+		if !isOfGit(string(p.Name)) {
+			fmt.Fprintf(hash, "%q %v\n", p.Name, p.Permissions)
+		}
+	}
+	for _, name := range s.Index.EmptyDirs {
+		if !isOfGit(string(name)) {
+			fmt.Fprintf(hash, "%q\n", name)
 		}
 	}
 	return hex.EncodeToString(hash.Sum(nil))

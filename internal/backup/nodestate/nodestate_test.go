@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -67,6 +68,33 @@ func TestRoundTrip(t *testing.T) {
 	left, err := filepath.Glob(filepath.Join(filepath.Dir(path), ".tmp-*"))
 	if err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+// A snapshot is skipped if its digest is that of the last one.
+func TestDigestCoversPermissionsAndEmptyDirs(t *testing.T) {
+	permission := func(p fileperm.Permissions) archive.Index {
+		return archive.Index{Permissions: []archive.Permission{{Name: "manifests/web", Permissions: p}}}
+	}
+	digests := map[string]string{}
+	for name, index := range map[string]archive.Index{
+		"nothing":            {},
+		"a mode":             permission(fileperm.Permissions{Mode: 0o700}),
+		"another mode":       permission(fileperm.Permissions{Mode: 0o750}),
+		"an owner":           permission(fileperm.Permissions{Mode: 0o700, UID: 101}),
+		"an ACL":             permission(fileperm.Permissions{Mode: 0o700, AccessACL: []byte{2}}),
+		"an empty directory": {EmptyDirs: []archive.ExactName{"manifests/web"}},
+	} {
+		digest := (&State{Index: index}).Digest(nil)
+		if other, ok := digests[digest]; ok {
+			t.Errorf("states with %s and with %s have the same digest", name, other)
+		}
+		digests[digest] = name
+	}
+
+	ofGit := &State{Index: archive.Index{EmptyDirs: []archive.ExactName{"manifests/.git/refs"}}}
+	if got := digests[ofGit.Digest(nil)]; got != "nothing" {
+		t.Error("an empty directory of git changes the digest")
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -27,8 +28,8 @@ func (r *restoration) stageManifests(writable []string) error {
 	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return err
 	}
-	if err := setPermissions(staged, r.backup.Permissions); err != nil {
-		return fmt.Errorf("set the owners and modes of the manifests: %w", err)
+	if err := r.setPermissions(staged); err != nil {
+		return fmt.Errorf("set the permissions of the manifests: %w", err)
 	}
 	present := r.in.ManifestDir()
 	if isExternalDir(present) { // The node does not own such a directory, and must not replace it.
@@ -58,25 +59,31 @@ func (r *restoration) stageManifests(writable []string) error {
 	})
 }
 
-// setPermissions gives what is below the staged manifest directory its owners and modes, so that pods can read what
-// they mount of it. The directory itself stays private.
-func setPermissions(staged string, permissions []archive.Permission) error {
-	recorded := map[string]archive.Permission{}
-	for _, p := range permissions {
-		recorded[p.Name] = p
+// setPermissions gives what is below the staged manifest directory its owners, modes and ACLs, so that pods can read
+// what they mount of it. The directory itself stays private.
+func (r *restoration) setPermissions(staged string) error {
+	recorded := map[string]fileperm.Permissions{}
+	for _, p := range r.backup.Permissions {
+		recorded[string(p.Name)] = p.Permissions
 	}
 	// The stage has no symlinks yet.
 	return filepath.WalkDir(staged, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || path == staged {
 			return err
 		}
-		if p, ok := recorded[archive.IndexedName(archive.ManifestsName+strings.TrimPrefix(path, staged))]; ok {
-			return errors.Join(os.Chown(path, p.UID, p.GID), os.Chmod(path, p.Mode))
+		name := archive.ManifestsName + strings.TrimPrefix(path, staged)
+		p, isRecorded := recorded[name]
+		switch {
+		case isRecorded:
+			err = fileperm.Set(path, p)
+		case d.IsDir():
+			err = os.Chmod(path, archive.UsualDirMode)
 		}
-		if d.IsDir() {
-			return os.Chmod(path, archive.UsualDirMode)
+		if errors.Is(err, fileperm.ErrNoACLs) {
+			r.Progress.Step(fmt.Sprintf("Warning: cannot restore the ACL of %q, so pods may not be able to use it: %v", name, err))
+			return nil
 		}
-		return nil
+		return err
 	})
 }
 

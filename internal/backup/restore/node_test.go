@@ -2,6 +2,7 @@ package restore
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"io"
 	"io/fs"
@@ -22,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
@@ -133,30 +135,72 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 	if uid == 0 {
 		other = 101
 	}
-	want := []archive.Permission{
-		{Name: ".", Mode: 0o700, UID: uid, GID: gid},
-		{Name: "web", Mode: 0o755, UID: uid, GID: gid},
-		{Name: "web/html", Mode: 0o750 | fs.ModeSetgid | fs.ModeSticky, UID: other, GID: gid},
-		{Name: "web/html/index.html", Mode: 0o644, UID: uid, GID: gid},
-		{Name: "web/private", Mode: 0o700, UID: uid, GID: gid},
-		{Name: "web/private/key", Mode: 0o600, UID: other, GID: gid},
+	// user::rwx, user:1234:r-x, group::---, mask::r-x, other::---
+	acl, err := hex.DecodeString("02000000" + "01000700ffffffff" + "02000500d2040000" + "04000000ffffffff" + "10000500ffffffff" + "20000000ffffffff")
+	testkit.Must(t, err)
+	want := map[string]fileperm.Permissions{
+		".":                   {Mode: 0o700, UID: uid, GID: gid},
+		"web":                 {Mode: 0o755, UID: uid, GID: gid},
+		"web/empty":           {Mode: 0o710, UID: other, GID: gid},
+		"web/html":            {Mode: 0o3750, UID: other, GID: gid},
+		"web/html/index.html": {Mode: 0o644, UID: uid, GID: gid},
+		"web/private":         {Mode: 0o700, UID: uid, GID: gid},
+		"web/private/key":     {Mode: 0o600, UID: other, GID: gid},
+		"web/shared":          {Mode: 0o750, UID: uid, GID: gid, AccessACL: acl, DefaultACL: acl},
+		"web/shared/empty":    {Mode: 0o755, UID: uid, GID: gid},
+		"web/shared/plain":    {Mode: 0o640, UID: uid, GID: gid},
+		"web/shared/script":   {Mode: 0o750, UID: uid, GID: gid, AccessACL: acl},
+		"web/100% \xe4":       {Mode: 0o600, UID: other, GID: gid},
+		"web/100% \xf6":       {Mode: 0o644, UID: uid, GID: gid},
 	}
 	n := backuptest.NewNode(t, nodeconfig.Config{})
-	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"web/html/index.html": "page", "web/private/key": "key"})
-	testkit.Must(t, os.Mkdir(n.ManifestDir()+"/empty", 0o700)) // It has a permission, but is not restored.
-	for _, p := range want {
-		path := filepath.Join(n.ManifestDir(), p.Name)
+	web := n.ManifestDir() + "/web"
+	backuptest.WriteTree(t, web, map[string]string{
+		"html/index.html": "page", "private/key": "key", "shared/plain": "text", "shared/script": "code", "100% \xe4": "a", "100% \xf6": "o",
+	})
+	testkit.Must(t, os.Mkdir(web+"/empty", 0o700))
+	testkit.Must(t, os.Mkdir(web+"/shared/empty", 0o700))
+	for name, p := range want {
+		path := filepath.Join(n.ManifestDir(), name)
 		testkit.Must(t, os.Chown(path, p.UID, p.GID))
-		testkit.Must(t, os.Chmod(path, p.Mode))
+		testkit.Must(t, syscall.Chmod(path, p.Mode))
+		if p.AccessACL != nil {
+			testkit.Must(t, syscall.Setxattr(path, "system.posix_acl_access", p.AccessACL, 0))
+		}
+		if p.DefaultACL != nil {
+			testkit.Must(t, syscall.Setxattr(path, "system.posix_acl_default", p.DefaultACL, 0))
+		}
 	}
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
-	for _, p := range want {
-		info, err := os.Stat(filepath.Join(n.ManifestDir(), p.Name))
+	got := map[string]fileperm.Permissions{}
+	for name := range want {
+		path := filepath.Join(n.ManifestDir(), name)
+		info, err := os.Stat(path)
 		testkit.Must(t, err)
-		stat := info.Sys().(*syscall.Stat_t)
-		if got := (archive.Permission{Name: p.Name, Mode: info.Mode() &^ fs.ModeDir, UID: int(stat.Uid), GID: int(stat.Gid)}); got != p {
-			t.Errorf("got %+v, want %+v", got, p)
+		got[name], err = fileperm.Read(path, info)
+		testkit.Must(t, err)
+	}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("permissions (-got +want):\n%s", diff)
+	}
+}
+
+func TestRestoreCreatesEmptyDirectoriesButNoneInPlaceOfData(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	web, library := n.ManifestDir()+"/web", t.TempDir()
+	backuptest.WriteTree(t, library, map[string]string{"film": "data"})
+	backuptest.WriteTree(t, web, map[string]string{"db/table": "data"})
+	addWriter(n, web+"/db")
+	testkit.Must(t, os.Symlink(library, web+"/library"))
+	testkit.Must(t, os.MkdirAll(web+"/conf.d/caf\xe9", 0o755))
+	source := snapshotOf(n)
+	testkit.Must(t, os.RemoveAll(web))
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	for name, want := range map[string]bool{"conf.d/caf\xe9": true, "db": false, "library": false} {
+		if got := exists(filepath.Join(web, name)); got != want {
+			t.Errorf("%q exists: got %t, want %t", name, got, want)
 		}
 	}
 }
