@@ -88,7 +88,7 @@ type Index struct {
 
 	// Permissions has the files and directories whose permissions are not the usual ones.
 	Permissions []Permission `json:"permissions,omitempty"`
-	// EmptyDirs are the directories that have none of Files.
+	// EmptyDirs are the directories that had no entry at all.
 	EmptyDirs []ExactName `json:"emptyDirs,omitempty"`
 }
 

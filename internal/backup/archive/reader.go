@@ -292,8 +292,8 @@ func (r *Reader) readIndex() error {
 	return nil
 }
 
-// ExtractFiles unpacks the indexed files and empty directories into dir. It verifies every checksum and
-// writes nothing outside dir.
+// ExtractFiles unpacks the indexed files into dir. It verifies every checksum and writes nothing
+// outside dir.
 func (r *Reader) ExtractFiles(dir string) (err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -302,11 +302,6 @@ func (r *Reader) ExtractFiles(dir string) (err error) {
 	defer func() { err = errors.Join(err, root.Close()) }()
 	for _, e := range r.Files {
 		if err := r.extractFile(root, e); err != nil {
-			return fmt.Errorf("read %s: %w", r.name, err)
-		}
-	}
-	for _, name := range r.EmptyDirs {
-		if err := root.MkdirAll(string(name), 0o700); err != nil {
 			return fmt.Errorf("read %s: %w", r.name, err)
 		}
 	}

@@ -27,11 +27,17 @@ type lister struct {
 	*State
 	Options
 
+	// volumes are the real paths of the directories that pods can write.
+	volumes []string
 	// used returns the entries that the node uses or passes through, by their paths in real directories.
 	used func() (sets.Set[string], error)
 }
 
-func newLister(s *State, options Options, manifests string) lister {
+func newLister(s *State, options Options, manifests string) (lister, error) {
+	volumes, err := ResolveVolumes(s.Host.Writable)
+	if err != nil {
+		return lister{}, err
+	}
 	used := sync.OnceValues(func() (sets.Set[string], error) {
 		paths, err := options.UsedFiles(manifests)
 		passed, entries := sets.New[string](), sets.New[string]()
@@ -43,7 +49,7 @@ func newLister(s *State, options Options, manifests string) lister {
 		}
 		return entries, err
 	})
-	return lister{State: s, Options: options, used: used}
+	return lister{State: s, Options: options, volumes: volumes, used: used}, nil
 }
 
 // inRealDir resolves the symlinks in a path, apart from its last element.
@@ -78,7 +84,9 @@ func (l lister) addDir(dir place) error {
 	if err != nil {
 		return err
 	}
-	filesBefore := len(l.Files)
+	if len(entries) == 0 && dir.isBelowManifests() && !dir.onlyUsed {
+		l.Index.EmptyDirs = append(l.Index.EmptyDirs, archive.ExactName(dir.name))
+	}
 	for _, e := range entries {
 		p := dir
 		p.name = filepath.Join(dir.name, e.Name())
@@ -88,15 +96,11 @@ func (l lister) addDir(dir place) error {
 			return err
 		}
 	}
-	// With an empty directory in place of a volume or a link, pods would start without their data.
-	if len(l.Files) == filesBefore && dir.isBelowManifests() && !dir.onlyUsed {
-		l.Index.EmptyDirs = append(l.Index.EmptyDirs, archive.ExactName(dir.name))
-	}
 	return nil
 }
 
 func (l lister) addEntry(p place, e fs.DirEntry) error {
-	isVolume := slices.Contains(l.Host.Writable, p.path) || slices.Contains(l.Host.Writable, p.given)
+	isVolume := slices.Contains(l.volumes, p.path) || slices.Contains(l.Host.Writable, p.given)
 	p.onlyUsed = p.onlyUsed || e.IsDir() && isVolume
 	isIgnoreFile := e.Name() == manifestdir.IgnoreFile && e.Type().IsRegular()
 	if p.onlyUsed && !isIgnoreFile {

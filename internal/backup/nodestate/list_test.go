@@ -107,10 +107,12 @@ func TestManifestsBesideData(t *testing.T) {
 				testkit.Must(t, os.MkdirAll(filepath.Dir(dir+link), 0o755))
 				testkit.Must(t, os.Symlink(dir+target, dir+link))
 			}
-			l := newLister(&State{}, Options{UsedFiles: usedFiles}, dir+"m")
+			s := &State{}
 			for volume := range strings.FieldsSeq(test.volumes) {
-				l.Host.Writable = append(l.Host.Writable, dir+volume)
+				s.Host.Writable = append(s.Host.Writable, dir+volume)
 			}
+			l, err := newLister(s, Options{UsedFiles: usedFiles}, dir+"m")
+			testkit.Must(t, err)
 			testkit.Must(t, l.addTree(dir+"m", "m"))
 
 			got := []string{}
@@ -128,7 +130,9 @@ func TestOnlyLinksAndVolumesNeedAScan(t *testing.T) {
 	dir, errScan := t.TempDir(), errors.New("the scan has failed")
 	list := func() error {
 		options := Options{UsedFiles: func(string) ([]string, error) { return nil, errScan }}
-		return newLister(&State{}, options, dir).addTree(dir, "m")
+		l, err := newLister(&State{}, options, dir)
+		testkit.Must(t, err)
+		return l.addTree(dir, "m")
 	}
 	testkit.WriteFile(t, dir+"/shop/app.yaml", "")
 	testkit.Must(t, list())

@@ -98,7 +98,10 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 		},
 	}
 
-	l := newLister(s, options, manifests)
+	l, err := newLister(s, options, manifests)
+	if err != nil {
+		return nil, err
+	}
 	for _, dir := range instance.BackedUpDirs() {
 		if err := l.addTree(in.Path(dir), dir); err != nil {
 			return nil, err

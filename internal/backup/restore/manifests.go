@@ -14,9 +14,11 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
@@ -28,11 +30,18 @@ func (r *restoration) stageManifests(writable []string) error {
 	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return err
 	}
+	if err := r.stageEmptyDirs(); err != nil {
+		return fmt.Errorf("create the empty directories of the manifests: %w", err)
+	}
 	if err := r.setPermissions(staged); err != nil {
 		return fmt.Errorf("set the permissions of the manifests: %w", err)
 	}
 	present := r.in.ManifestDir()
-	if isExternalDir(present) { // The node does not own such a directory, and must not replace it.
+	isExternal, err := isExternalDir(present)
+	if err != nil {
+		return err
+	}
+	if isExternal { // The node does not own such a directory, and must not replace it.
 		r.done.Start.RestoredManifests = r.in.Path(instance.RestoredManifests)
 		return os.Rename(staged, r.stage.Path(instance.RestoredManifests))
 	}
@@ -57,6 +66,39 @@ func (r *restoration) stageManifests(writable []string) error {
 		}
 		return err
 	})
+}
+
+// stageEmptyDirs creates the backup's empty directories, except in place of files or a symlink: a pod would start on
+// such a directory without its data, whereas it waits for a missing one.
+func (r *restoration) stageEmptyDirs() (err error) {
+	stage, err := os.OpenRoot(r.stage.Path())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, stage.Close()) }()
+	for _, name := range r.backup.EmptyDirs {
+		if !isVacant(r.in.Root, string(name)) {
+			continue
+		}
+		if err := stage.MkdirAll(string(name), 0o700); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isVacant reports whether root has nothing at name, or an empty directory, and no symlink on the way there.
+func isVacant(root, name string) bool {
+	path := root
+	for element := range strings.SplitSeq(name, "/") {
+		path = filepath.Join(path, element)
+		info, err := os.Lstat(path)
+		if err != nil || !info.IsDir() {
+			return errors.Is(err, fs.ErrNotExist)
+		}
+	}
+	entries, err := os.ReadDir(path)
+	return err == nil && len(entries) == 0
 }
 
 // setPermissions gives what is below the staged manifest directory its owners, modes and ACLs, so that pods can read
@@ -91,15 +133,15 @@ func (r *restoration) setPermissions(staged string) error {
 // its target takes its place. name is relative to the root directory.
 func (r *restoration) stageLink(name string, writable []string) error {
 	link, staged := r.in.Path(name), r.stage.Path(name)
+	leadsToData := slices.ContainsFunc(writable, func(dir string) bool { return fspath.Within(dir, link) })
 	target, err := filepath.EvalSymlinks(link)
 	if err != nil {
 		// The target may be on a disk that is not mounted. With a copy in its place, pods would start without their data.
-		leadsToData := slices.ContainsFunc(writable, func(dir string) bool { return fspath.Within(dir, link) })
 		if exists(staged) && !leadsToData {
 			return nil
 		}
 	} else if inside, isInside := fspath.Rel(target, fspath.Real(r.in.ManifestDir())); isInside {
-		if inside != "." && !exists(r.stage.Path(archive.ManifestsName, inside)) {
+		if inside != "." && !leadsToData && !exists(r.stage.Path(archive.ManifestsName, inside)) {
 			return nil
 		}
 		return r.stage.LeaveInPlace(name)
@@ -152,13 +194,17 @@ func digest(path string) string {
 // leaveVolumes retains the directories of pods below the default manifest directory. They have their present data, or
 // have just been restored as volumes.
 func (r *restoration) leaveVolumes(writable []string) error {
-	manifests := r.in.ManifestDir()
-	if isExternalDir(manifests) {
-		return nil
+	if isExternal, err := isExternalDir(r.in.ManifestDir()); err != nil || isExternal {
+		return err
 	}
-	for _, dir := range writable {
-		if fspath.Below(dir, manifests) && exists(dir) && !isExternalDir(dir) { // A mount point cannot be moved back.
-			if err := r.stage.LeaveInPlace(strings.TrimPrefix(dir, r.in.Root+"/")); err != nil {
+	volumes, err := nodestate.ResolveVolumes(writable)
+	if err != nil {
+		return err
+	}
+	manifests := fspath.Real(r.in.ManifestDir())
+	for _, dir := range volumes {
+		if below, ok := fspath.Rel(dir, manifests); ok && below != "." && exists(dir) {
+			if err := r.stage.LeaveInPlace(filepath.Join(archive.ManifestsName, below)); err != nil {
 				return err
 			}
 		}
@@ -190,16 +236,13 @@ func (r *restoration) missingMounts() []MissingMount {
 	return missing
 }
 
-// isExternalDir reports whether a directory is a mount point, or a link to a directory with files.
-func isExternalDir(dir string) bool {
-	info, err := os.Lstat(dir)
-	if err != nil {
-		return false
-	}
-	if info.Mode().Type() == fs.ModeSymlink {
+// isExternalDir reports whether a directory is a link to a directory with files, or has a mount point. A mount would
+// move with the replaced files, and be erased with them.
+func isExternalDir(dir string) (bool, error) {
+	if _, err := os.Readlink(dir); err == nil {
 		entries, _ := os.ReadDir(dir) // a dangling link is replaced
-		return len(entries) > 0
+		return len(entries) > 0, nil
 	}
-	mounted, _, _ := mountinfo.MountedFast(dir) // the commit reports a directory that cannot be moved
-	return mounted
+	mounts, err := mounttable.Read(mountinfo.PrefixFilter(fspath.Real(dir)))
+	return len(mounts) > 0, err
 }

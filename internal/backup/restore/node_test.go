@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -192,15 +193,21 @@ func TestRestoreCreatesEmptyDirectoriesButNoneInPlaceOfData(t *testing.T) {
 	backuptest.WriteTree(t, library, map[string]string{"film": "data"})
 	backuptest.WriteTree(t, web, map[string]string{"db/table": "data"})
 	addWriter(n, web+"/db")
-	testkit.Must(t, os.Symlink(library, web+"/library"))
-	testkit.Must(t, os.MkdirAll(web+"/conf.d/caf\xe9", 0o755))
+	for _, name := range []string{"conf.d/caf\xe9", "media", "still-empty", "filled", "linked/inner"} {
+		testkit.Must(t, os.MkdirAll(filepath.Join(web, name), 0o755))
+	}
+	testkit.Must(t, os.Symlink(library, web+"/media/library"))
 	source := snapshotOf(n)
-	testkit.Must(t, os.RemoveAll(web))
+	for _, name := range []string{"conf.d", "db", "media", "linked"} {
+		testkit.Must(t, os.RemoveAll(filepath.Join(web, name)))
+	}
+	backuptest.WriteTree(t, web, map[string]string{"filled/table": "data"})
+	testkit.Must(t, os.Symlink(library+"/unmounted", web+"/linked"))
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
-	for name, want := range map[string]bool{"conf.d/caf\xe9": true, "db": false, "library": false} {
-		if got := exists(filepath.Join(web, name)); got != want {
-			t.Errorf("%q exists: got %t, want %t", name, got, want)
+	for name, want := range map[string]bool{"conf.d/caf\xe9": true, "still-empty": true, "db": false, "media": false, "filled": false, "linked": false} {
+		if _, err := os.Stat(filepath.Join(web, name)); (err == nil) != want {
+			t.Errorf("%q: got %v, want it to exist: %t", name, err, want)
 		}
 	}
 }
@@ -269,6 +276,44 @@ func TestRestoreLeavesVolumeBesideManifests(t *testing.T) {
 		if got, err := os.ReadFile(filepath.Join(n.ManifestDir(), name)); string(got) != want {
 			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
 		}
+	}
+}
+
+func TestRestoreLeavesLinkedVolumeBesideManifests(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	addWriter(n, n.ManifestDir()+"/db")
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"data/db/table": "monday"})
+	testkit.Must(t, os.Symlink("data/db", n.ManifestDir()+"/db"))
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"data/db/table": "friday"})
+
+	done := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if got, err := os.ReadFile(n.ManifestDir() + "/db/table"); string(got) != "friday" {
+		t.Errorf("got %q, %v; want the present data", got, err)
+	}
+	if slices.ContainsFunc(done.Index.Files, func(e archive.Entry) bool { return strings.HasSuffix(e.Name, "/table") }) {
+		t.Errorf("the snapshot has the volume's data: %v", done.Index.Files)
+	}
+}
+
+func TestRestoreMovesNoMountBesideManifests(t *testing.T) {
+	testenv.Need(t, "root")
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	disk := n.ManifestDir() + "/app/disk"
+	testkit.Must(t, os.MkdirAll(disk, 0o755))
+	testkit.Must(t, syscall.Mount("tmpfs", disk, "tmpfs", 0, ""))
+	t.Cleanup(func() { testkit.Must(t, syscall.Unmount(disk, 0)) })
+	addWriter(n, disk+"/db")
+	source := snapshotOf(n)
+	want := map[string]string{"app/disk/db/table": "friday", "web.yaml": "friday"}
+	backuptest.WriteTree(t, n.ManifestDir(), want)
+
+	start := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Start
+	if diff := cmp.Diff(backuptest.ReadTree(t, n.ManifestDir()), want); diff != "" {
+		t.Errorf("the manifest directory (-got +want):\n%s", diff)
+	}
+	if diff := cmp.Diff(backuptest.ReadTree(t, start.RestoredManifests), map[string]string{"web.yaml": "kind: Pod"}); diff != "" {
+		t.Errorf("the backup's manifests (-got +want):\n%s", diff)
 	}
 }
 

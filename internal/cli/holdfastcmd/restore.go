@@ -489,6 +489,7 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 	switch {
 	case start.ManifestDir != start.RestoredManifests:
 		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
+		fmt.Fprintln(out, "To run the backup's version, copy it from there before you start the node.")
 	case index.ManifestDir != original.ManifestDir():
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", index.ManifestDir, in.ManifestDir())
 	}
