@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/fstrash"
 )
 
 // A lister adds the files of directories to a State. It follows symlinks, as the directories' consumers do.
@@ -108,6 +109,9 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 			return err
 		}
 	}
+	if e.Name() == fstrash.Name {
+		return nil // A disk that is mounted here has the replaced data of its volumes.
+	}
 	if l.OmitGit && e.Name() == archive.GitDir {
 		l.Omit(p.path, "snapshots omit git's own files, and a restore leaves them in place")
 		return nil
@@ -147,8 +151,7 @@ func (l lister) addPermission(entry place, info fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	isRoots := p.UID == 0 && p.GID == 0 && !p.HasACL()
-	if !isRoots || info.IsDir() && p.Mode != archive.UsualDirMode {
+	if !p.IsOnlyOf(0, 0) || info.IsDir() && p.Mode != archive.UsualDirMode {
 		l.Index.Permissions = append(l.Index.Permissions, archive.Permission{Name: archive.ExactName(entry.name), Permissions: p})
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
+	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
@@ -37,11 +38,15 @@ func (r *restoration) stageManifests(writable []string) error {
 		return fmt.Errorf("set the permissions of the manifests: %w", err)
 	}
 	present := r.in.ManifestDir()
+	if err := keepSharing(present, staged); err != nil {
+		return fmt.Errorf("keep the permissions of %s: %w", present, err)
+	}
 	isExternal, err := isExternalDir(present)
 	if err != nil {
 		return err
 	}
 	if isExternal { // The node does not own such a directory, and must not replace it.
+		r.Progress.Step("leaving " + present + " as it is, because it is a symlink or has a mount point")
 		r.done.Start.RestoredManifests = r.in.Path(instance.RestoredManifests)
 		return os.Rename(staged, r.stage.Path(instance.RestoredManifests))
 	}
@@ -102,7 +107,7 @@ func isVacant(root, name string) bool {
 }
 
 // setPermissions gives what is below the staged manifest directory its owners, modes and ACLs, so that pods can read
-// what they mount of it. The directory itself stays private.
+// what they mount of it.
 func (r *restoration) setPermissions(staged string) error {
 	recorded := map[string]fileperm.Permissions{}
 	for _, p := range r.backup.Permissions {
@@ -127,6 +132,23 @@ func (r *restoration) setPermissions(staged string) error {
 		}
 		return err
 	})
+}
+
+// keepSharing gives staged the permissions of present, if its owner has shared that with a user or a group.
+// Otherwise staged stays private.
+func keepSharing(present, staged string) error {
+	info, err := os.Stat(present)
+	if err != nil || !info.IsDir() {
+		return nil // There is no directory to replace.
+	}
+	p, err := fileperm.Read(present, info)
+	if err != nil || p.IsOnlyOf(os.Geteuid(), os.Getegid()) {
+		return err
+	}
+	if err := fileperm.Set(staged, p); !errors.Is(err, fileperm.ErrNoACLs) {
+		return err
+	}
+	return nil // present is on another filesystem, so it is not replaced.
 }
 
 // stageLink retains a link in the manifest directory if it will still lead to something. Otherwise the backup's copy of
@@ -194,7 +216,8 @@ func digest(path string) string {
 // leaveVolumes retains the directories of pods below the default manifest directory. They have their present data, or
 // have just been restored as volumes.
 func (r *restoration) leaveVolumes(writable []string) error {
-	if isExternal, err := isExternalDir(r.in.ManifestDir()); err != nil || isExternal {
+	isExternal, err := isExternalDir(r.in.ManifestDir())
+	if err != nil {
 		return err
 	}
 	volumes, err := nodestate.ResolveVolumes(writable)
@@ -203,10 +226,18 @@ func (r *restoration) leaveVolumes(writable []string) error {
 	}
 	manifests := fspath.Real(r.in.ManifestDir())
 	for _, dir := range volumes {
-		if below, ok := fspath.Rel(dir, manifests); ok && below != "." && exists(dir) {
-			if err := r.stage.LeaveInPlace(filepath.Join(archive.ManifestsName, below)); err != nil {
-				return err
-			}
+		if !fspath.Below(dir, manifests) || !exists(dir) {
+			continue
+		}
+		below, _ := fspath.Rel(dir, manifests)
+		if isExternal {
+			// A backup has the data of a stopped application among its manifests, and the owner is told to copy those.
+			err = filetree.Remove(r.stage.Path(instance.RestoredManifests, below))
+		} else {
+			err = r.stage.LeaveInPlace(filepath.Join(archive.ManifestsName, below))
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

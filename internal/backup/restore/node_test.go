@@ -303,9 +303,12 @@ func TestRestoreMovesNoMountBesideManifests(t *testing.T) {
 	testkit.Must(t, os.MkdirAll(disk, 0o755))
 	testkit.Must(t, syscall.Mount("tmpfs", disk, "tmpfs", 0, ""))
 	t.Cleanup(func() { testkit.Must(t, syscall.Unmount(disk, 0)) })
-	addWriter(n, disk+"/db")
+	// The owner is told to copy the backup's manifests, so they must have nothing of a volume or a trash.
+	addWriter(n, n.ManifestDir()+"/notes")
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"notes/todo.yaml": "monday", "app/disk/.holdfast-trash/1/table": "sunday"})
 	source := snapshotOf(n)
-	want := map[string]string{"app/disk/db/table": "friday", "web.yaml": "friday"}
+	testkit.Must(t, os.RemoveAll(disk+"/.holdfast-trash"))
+	want := map[string]string{"app/disk/table": "friday", "notes/todo.yaml": "friday", "web.yaml": "friday"}
 	backuptest.WriteTree(t, n.ManifestDir(), want)
 
 	start := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Start
@@ -314,6 +317,24 @@ func TestRestoreMovesNoMountBesideManifests(t *testing.T) {
 	}
 	if diff := cmp.Diff(backuptest.ReadTree(t, start.RestoredManifests), map[string]string{"web.yaml": "kind: Pod"}); diff != "" {
 		t.Errorf("the backup's manifests (-got +want):\n%s", diff)
+	}
+}
+
+func TestRestoredManifestDirIsPrivateUnlessItWasShared(t *testing.T) {
+	testenv.Need(t, "root")
+	for _, test := range []struct{ present, want fileperm.Permissions }{
+		{present: fileperm.Permissions{Mode: 0o755}, want: fileperm.Permissions{Mode: 0o700}},
+		{present: fileperm.Permissions{UID: 1000, GID: 50, Mode: 0o2770}, want: fileperm.Permissions{UID: 1000, GID: 50, Mode: 0o2770}},
+	} {
+		n := backuptest.NewNode(t, nodeconfig.Config{})
+		testkit.Must(t, fileperm.Set(n.ManifestDir(), test.present))
+
+		mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
+		info, err := os.Stat(n.ManifestDir())
+		testkit.Must(t, err)
+		if got, err := fileperm.Read(n.ManifestDir(), info); err != nil || !cmp.Equal(got, test.want) {
+			t.Errorf("got %+v, %v; want %+v", got, err, test.want)
+		}
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -489,7 +490,11 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 	switch {
 	case start.ManifestDir != start.RestoredManifests:
 		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
-		fmt.Fprintln(out, "To run the backup's version, copy it from there before you start the node.")
+		if start.ManifestDir == in.ManifestDir() {
+			command := copycmd.Copy{From: start.RestoredManifests, As: fspath.Real(start.ManifestDir)}.Command()
+			fmt.Fprintf(out, "If %s lacks the manifests of an application, the node removes that application when it starts.\n", start.ManifestDir)
+			fmt.Fprintf(out, "To copy the backup's manifests there, over any files of the same names, run: %s\n", command)
+		}
 	case index.ManifestDir != original.ManifestDir():
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", index.ManifestDir, in.ManifestDir())
 	}

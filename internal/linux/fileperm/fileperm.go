@@ -31,8 +31,10 @@ type Permissions struct {
 	DefaultACL []byte `json:"defaultACL,omitempty"`
 }
 
-// HasACL reports whether the file has an ACL of either kind.
-func (p Permissions) HasACL() bool { return len(p.AccessACL) > 0 || len(p.DefaultACL) > 0 }
+// IsOnlyOf reports whether the file belongs to that user and group, and has no ACL.
+func (p Permissions) IsOnlyOf(uid, gid int) bool {
+	return p.UID == uid && p.GID == gid && len(p.AccessACL)+len(p.DefaultACL) == 0
+}
 
 // Read returns the permissions of a file, for which [os.Stat] has returned info.
 func Read(path string, info fs.FileInfo) (p Permissions, err error) {

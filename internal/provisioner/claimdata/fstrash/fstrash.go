@@ -21,7 +21,10 @@ import (
 // erasingSuffix ends the name of data that may be incomplete.
 const erasingSuffix = ".erasing"
 
-// A Trash is the directory that contains [treetar.TrashName].
+// Name is the name of the directory with the entries of a trash.
+const Name = treetar.TrashName
+
+// A Trash is the directory that contains [Name].
 type Trash string
 
 // Path returns the directory of the data with that name.
