@@ -86,6 +86,8 @@ type Index struct {
 	// The fields below describe the manifest directory, of which pods may mount any part. They are absent from
 	// the backups of 0.11.0 and earlier.
 
+	// Writable has the paths that pods can write, including those of stopped applications. The files there are no manifests.
+	Writable []string `json:"writable,omitempty"`
 	// Permissions has the files and directories whose permissions are not the usual ones.
 	Permissions []Permission `json:"permissions,omitempty"`
 	// EmptyDirs are the directories that had no entry at all.

@@ -155,7 +155,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	}
 
 	b.Progress.Step("reading manifests, certificates and settings")
-	s, err := nodestate.Read(b.Node, b.Gate, store, nodestate.Options{UsedFiles: b.UsedFiles, Backups: backups})
+	s, err := nodestate.Read(ctx, b.Node, b.Gate, store, nodestate.Options{UsedFiles: b.UsedFiles, HostUsage: b.HostUsage, Backups: backups})
 	if err != nil {
 		return err
 	}

@@ -18,14 +18,10 @@ import (
 // survey adds the selected volumes to the index, and names all other volumes as omitted. It returns the
 // volumes that are not selected and whose data cannot be read.
 func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *nodestate.State) (unreadable []string, _ error) {
-	usage, err := b.HostUsage(ctx, s.Host)
-	if err != nil {
-		return nil, err
-	}
-	for _, w := range usage.Warnings(b.Settings.Backups.HostPaths) {
+	for _, w := range s.Host.Warnings(b.Settings.Backups.HostPaths) {
 		b.Progress.Step(fmt.Sprintf("Warning: %s: %q: %s: %s", w.Object, w.Field, w.Message, w.Hint))
 	}
-	covered := b.CoverageOf(s.Objects, usage, offsite.BackedUpDirectories(b.Node, b.Settings.Backups.Repository).Has)
+	covered := b.CoverageOf(s.Objects, s.Host, offsite.BackedUpDirectories(b.Node, b.Settings.Backups.Repository).Has)
 	b.targets = covered.Targets
 	if err := b.checkSelection(s.Objects); err != nil {
 		return nil, err

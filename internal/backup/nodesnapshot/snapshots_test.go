@@ -85,14 +85,14 @@ func TestWriter(t *testing.T) {
 		{"an edited manifest", func() { backuptest.WriteTree(t, n.Root, map[string]string{"manifests/web.yaml": "kind: Job"}) }, []int{3, 2}},
 	} {
 		step.change()
-		testkit.Until(t, "a snapshot is due", func() bool { return s.attempt() == time.Second })
+		testkit.Until(t, "a snapshot is due", func() bool { return s.attempt(t.Context()) == time.Second })
 		if diff := cmp.Diff(sequences(n), step.want); diff != "" || len(s.Problems()) > 0 {
 			t.Fatalf("%s: %s%v", step.name, diff, s.Problems())
 		}
 	}
 
 	n.Put("configmaps/default/a", "3")
-	if delay := writerOf(n, nodeconfig.Snapshots{}).attempt(); delay < 11*time.Hour || delay >= 12*time.Hour || sequences(n)[0] != 3 {
+	if delay := writerOf(n, nodeconfig.Snapshots{}).attempt(t.Context()); delay < 11*time.Hour || delay >= 12*time.Hour || sequences(n)[0] != 3 {
 		t.Errorf("after a restart: got snapshots %v and a delay of %v, want the rest of the interval", sequences(n), delay)
 	}
 
@@ -100,7 +100,7 @@ func TestWriter(t *testing.T) {
 		_, err := io.WriteString(w, strings.Repeat("garbage", 10_000))
 		return err
 	}
-	testkit.Until(t, "a snapshot is due", func() bool { return s.attempt() == time.Second })
+	testkit.Until(t, "a snapshot is due", func() bool { return s.attempt(t.Context()) == time.Second })
 	if problems := s.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "damaged") || !slices.Equal(sequences(n), []int{3, 2}) {
 		t.Errorf("with a damaged store: got snapshots %v and problems %v", sequences(n), problems)
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
@@ -83,7 +84,7 @@ func (s *Writer) Run(ctx context.Context) error {
 	delay := min(period, startDelay)
 	for retry.Sleep(ctx, delay) {
 		// An error means that ctx is done, which ends the loop.
-		delay, _ = fscall.Await(ctx, func() (time.Duration, error) { return s.attempt(), nil })
+		delay, _ = fscall.Await(ctx, func() (time.Duration, error) { return s.attempt(ctx), nil })
 	}
 
 	s.store.Lock()
@@ -102,14 +103,14 @@ func (s *Writer) copyStore(w io.Writer) error {
 }
 
 // attempt runs sync, records its result, and returns the delay before the next attempt.
-func (s *Writer) attempt() time.Duration {
+func (s *Writer) attempt(ctx context.Context) time.Duration {
 	s.mu.Lock()
 	if s.pendingSince.IsZero() {
 		s.pendingSince = time.Now()
 	}
 	s.mu.Unlock()
 
-	delay, err := s.sync()
+	delay, err := s.sync(ctx)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +127,7 @@ func (s *Writer) attempt() time.Duration {
 
 // sync writes a snapshot if one is due and something has changed, and returns the time until the
 // next is due.
-func (s *Writer) sync() (time.Duration, error) {
+func (s *Writer) sync(ctx context.Context) (time.Duration, error) {
 	id := s.cfg.Instance.ID
 	period := s.cfg.Settings.Period()
 	if err := s.cfg.Gate.Disks.CheckDestination(s.dir); err != nil {
@@ -149,14 +150,14 @@ func (s *Writer) sync() (time.Duration, error) {
 	if len(all) > 0 && all[0].ID == id {
 		sequence = all[0].Sequence + 1
 	}
-	if err := s.Write(sequence, last.Digest); err != nil {
+	if err := s.Write(ctx, sequence, last.Digest); err != nil {
 		return 0, err
 	}
 	return period, s.removeExpired()
 }
 
 // Write writes a snapshot, unless the digest of the node's state equals lastDigest.
-func (s *Writer) Write(sequence int, lastDigest string) (err error) {
+func (s *Writer) Write(ctx context.Context, sequence int, lastDigest string) (err error) {
 	in := s.cfg.Instance
 	gate := s.cfg.Gate
 	// The store cannot grow while it is being copied, so the copy must not depend on another disk.
@@ -169,7 +170,9 @@ func (s *Writer) Write(sequence int, lastDigest string) (err error) {
 		return err
 	}
 
-	state, err := nodestate.Read(in, gate, store.Name(), nodestate.Options{UsedFiles: s.cfg.UsedFiles, OmitGit: true})
+	node := nodeaccess.Access{Node: in, Running: true}
+	options := nodestate.Options{UsedFiles: s.cfg.UsedFiles, HostUsage: node.HostUsage, OmitGit: true}
+	state, err := nodestate.Read(ctx, in, gate, store.Name(), options)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ package nodestate
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -54,6 +55,8 @@ type UsedFiles func(manifestDir string) ([]string, error)
 // Options say which files are part of a state.
 type Options struct {
 	UsedFiles UsedFiles
+	// HostUsage adds what the store does not say about the host, such as the volumes of stopped applications.
+	HostUsage func(ctx context.Context, inStore coverage.HostUsage) (coverage.HostUsage, error)
 	OmitGit   bool
 	// Backups are the paths of backup files, which would otherwise contain each other.
 	Backups []string
@@ -61,12 +64,16 @@ type Options struct {
 
 // Read lists the node's files. It also checks and summarizes the copy of the store, whose path is
 // store.
-func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Options) (*State, error) {
+func Read(ctx context.Context, in *instance.Instance, gate *claimdata.Gate, store string, options Options) (*State, error) {
 	config, err := nodeconfig.LoadSaved(in)
 	if err != nil {
 		return nil, err
 	}
 	contents, err := ReadStore(store, config.Security.PodSecurity)
+	if err != nil {
+		return nil, err
+	}
+	host, err := options.HostUsage(ctx, contents.Host)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +85,7 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &State{
 		Objects:       ObjectsOf(contents),
-		Host:          contents.Host,
+		Host:          host,
 		VolumesOfPods: contents.VolumesOfPods,
 		store:         store,
 		storeDigest:   contents.Digest,
@@ -90,6 +97,7 @@ func Read(in *instance.Instance, gate *claimdata.Gate, store string, options Opt
 			ID:             in.ID,
 			RootDir:        in.Root,
 			ManifestDir:    manifests,
+			Writable:       host.Writable,
 			StoreUID:       contents.UID,
 			StoreRestored:  contents.Restored,
 			Objects:        contents.Objects,

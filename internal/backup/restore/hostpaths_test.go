@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
+	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
@@ -106,6 +107,29 @@ func TestRestoreFollowsNoLinkOfAContainer(t *testing.T) {
 			h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite})
 			h.WantNote(present, private)
 		})
+	}
+}
+
+// The store has nothing of a stopped application, and a restore replaces the node's own record of its directories.
+func TestDirectoryOfAStoppedApplicationIsNoManifest(t *testing.T) {
+	t.Parallel()
+	h := newSerialHost(t)
+	dir := h.ManifestDir() + "/blog/data"
+	h.WriteNote(saved, dir)
+	h.SetApplications(control.Application{Name: "blog", Stopped: true, HostPaths: []string{dir}, HostVolumes: []hostvolume.Volume{{Name: "v", Path: dir}}})
+	h.source = archive.Source{File: h.BackupDisk + "/node.backup"}
+	_, err := backupfile.Create(t.Context(), backupfile.Config{Instance: h.Instance, File: h.source.File, UsedFiles: nestedManifests, Progress: backuptest.Quiet{}})
+	testkit.Must(t, err)
+	h.WriteNote(present, dir)
+	h.Stop()
+
+	index := h.mustRestoreNode(NodeConfig{}).Index
+	h.WantNote(present, dir)
+	if slices.ContainsFunc(index.Files, func(e archive.Entry) bool { return strings.HasSuffix(e.Name, "/note") }) {
+		t.Errorf("the backup has the directory among its manifests: %v", index.Files)
+	}
+	if !slices.ContainsFunc(index.Omitted, func(o claimdata.Omission) bool { return o.Path == dir }) {
+		t.Errorf("the backup does not say that it lacks the directory: %v", index.Omitted)
 	}
 }
 

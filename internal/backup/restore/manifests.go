@@ -231,7 +231,7 @@ func (r *restoration) leaveVolumes(writable []string) error {
 		}
 		below, _ := fspath.Rel(dir, manifests)
 		if isExternal {
-			// A backup has the data of a stopped application among its manifests, and the owner is told to copy those.
+			// The owner is told to copy the backup's manifests, which may have files of a volume.
 			err = filetree.Remove(r.stage.Path(instance.RestoredManifests, below))
 		} else {
 			err = r.stage.LeaveInPlace(filepath.Join(archive.ManifestsName, below))

@@ -204,7 +204,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
 	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
-	writable := slices.Concat(store.Host.Writable, cfg.Writable)
+	writable := slices.Concat(store.Host.Writable, r.backup.Writable, cfg.Writable)
 	if err := r.stageManifests(writable); err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func snapshotOf(n *backuptest.Node) Source {
 	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
 		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: nestedManifests, Log: slog.New(slog.DiscardHandler),
 	})
-	testkit.Must(n.T, s.Write(1, ""))
+	testkit.Must(n.T, s.Write(n.T.Context(), 1, ""))
 	snapshot, _ := nodesnapshot.Newest(n.Instance)
 	return Source{Source: archive.Source{File: snapshot.Path, KeyFile: archive.KeyFileOf(n.Root)}}
 }

@@ -99,15 +99,11 @@ type commit struct {
 
 // assemble reads the state, and accounts for all data of the node in its index.
 func (c *commit) assemble(ctx context.Context, store string) (err error) {
-	c.state, err = nodestate.Read(c.Node, c.Gate, store, nodestate.Options{UsedFiles: c.UsedFiles})
+	c.state, err = nodestate.Read(ctx, c.Node, c.Gate, store, nodestate.Options{UsedFiles: c.UsedFiles, HostUsage: c.HostUsage})
 	if err != nil {
 		return err
 	}
 	c.addKey()
-	c.state.Host, err = c.HostUsage(ctx, c.state.Host)
-	if err != nil {
-		return err
-	}
 
 	objects := c.state.Objects
 	covered := c.coverageOf(objects, c.state.Host, c.content)
