@@ -83,10 +83,10 @@ type Index struct {
 	// Parts are set for a backup in a repository, whose archive has no volumes.
 	Parts []Part `json:"parts,omitempty"`
 
-	// The fields below describe the manifest directory, of which pods may mount any part. They are absent from
-	// the backups of 0.11.0 and earlier.
+	// The fields below serve to restore the manifest directory, of which pods may mount any part. They are absent
+	// from the backups of 0.11.0 and earlier.
 
-	// Writable has the paths that pods can write, including those of stopped applications. The files there are no manifests.
+	// Writable has the paths that pods can write, including those of stopped applications.
 	Writable []string `json:"writable,omitempty"`
 	// Permissions has the files and directories whose permissions are not the usual ones.
 	Permissions []Permission `json:"permissions,omitempty"`

@@ -231,7 +231,7 @@ func (r *restoration) leaveVolumes(writable []string) error {
 		}
 		below, _ := fspath.Rel(dir, manifests)
 		if isExternal {
-			// The owner is told to copy the backup's manifests, which may have files of a volume.
+			// The restore prints a command that copies these manifests, which must not overwrite a volume.
 			err = filetree.Remove(r.stage.Path(instance.RestoredManifests, below))
 		} else {
 			err = r.stage.LeaveInPlace(filepath.Join(archive.ManifestsName, below))

@@ -303,7 +303,7 @@ func TestRestoreMovesNoMountBesideManifests(t *testing.T) {
 	testkit.Must(t, os.MkdirAll(disk, 0o755))
 	testkit.Must(t, syscall.Mount("tmpfs", disk, "tmpfs", 0, ""))
 	t.Cleanup(func() { testkit.Must(t, syscall.Unmount(disk, 0)) })
-	// The owner is told to copy the backup's manifests, so they must have nothing of a volume or a trash.
+	// The restore prints a command that copies the backup's manifests, so they must have no file of a volume or a trash.
 	addWriter(n, n.ManifestDir()+"/notes")
 	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"notes/todo.yaml": "monday", "app/disk/.holdfast-trash/1/table": "sunday"})
 	source := snapshotOf(n)

@@ -65,7 +65,8 @@ func readACL(path, xattr string) ([]byte, error) {
 	return acl[:size], nil
 }
 
-// Set gives a file the permissions p. After [ErrNoACLs] the file has its owner, and no permission that p does not give.
+// Set gives a file the permissions p. After [ErrNoACLs] the file has its owner and mode, but if p has an access
+// ACL, its group has no permissions.
 func Set(path string, p Permissions) error {
 	if err := os.Chown(path, p.UID, p.GID); err != nil {
 		return err
