@@ -75,7 +75,7 @@ type KubeletSettings struct {
 	CrashLoopBackOff kubeletconfig.CrashLoopBackOffConfig `json:"crashLoopBackOff,omitzero"`
 
 	// SeccompDefault applies the runtime's default seccomp profile to containers that name none.
-	// Default false: they are unconfined.
+	// Default true, unlike upstream. With false they are unconfined.
 	SeccompDefault *bool `json:"seccompDefault,omitempty"`
 	// AllowedUnsafeSysctls lists the unsafe sysctls that pods may set, by name (net.core.somaxconn)
 	// or prefix (net.*). Default: none.
@@ -203,6 +203,10 @@ func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error
 	}
 	if full.RegistryPullQPS == nil && full.RegistryBurst == 0 {
 		full.RegistryPullQPS = new(int32(0))
+	}
+	// As under Docker and Podman, containers are confined. Otherwise they all share the kernel's keyrings, for example.
+	if full.SeccompDefault == nil {
+		full.SeccompDefault = new(true)
 	}
 	settings.SetDefaults(full)
 	return full, nil

@@ -153,7 +153,6 @@ func (c *Config) harden() {
 	if s.TLSCipherSuites == nil && s.TLSMinVersion != "VersionTLS13" {
 		s.TLSCipherSuites = hardenedCipherSuites
 	}
-	c.Kubelet.SeccompDefault = cmp.Or(c.Kubelet.SeccompDefault, new(true))
 	c.Kubelet.PodPidsLimit = cmp.Or(c.Kubelet.PodPidsLimit, new(int64(hardenedPodPids)))
 }
 

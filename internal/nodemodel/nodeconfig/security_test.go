@@ -27,7 +27,7 @@ func TestHardenedProfile(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, k := cfg.Security, cfg.Kubelet
-	if !*s.EncryptSecrets || !s.Audit.On() || s.PodSecurity != "restricted" || !*s.DenyServiceExternalIPs || len(s.TLSCipherSuites) == 0 || !*k.SeccompDefault || *k.PodPidsLimit <= 0 {
+	if !*s.EncryptSecrets || !s.Audit.On() || s.PodSecurity != "restricted" || !*s.DenyServiceExternalIPs || len(s.TLSCipherSuites) == 0 || *k.PodPidsLimit <= 0 {
 		t.Errorf("got %+v and %+v", s, k)
 	}
 

@@ -99,7 +99,7 @@ func seccomp(h Host) Finding {
 	if h.Seccomp {
 		return ok("seccomp", "the kernel has it")
 	}
-	return Finding{"seccomp", Warning, "the kernel has no seccomp filters", "a pod with a seccompProfile does not start", "a kernel with CONFIG_SECCOMP_FILTER"}
+	return Finding{"seccomp", Warning, "the kernel has no seccomp filters", "pods get a seccomp profile by default, and do not start without that feature", "a kernel with CONFIG_SECCOMP_FILTER"}
 }
 
 func appArmor(h Host) Finding {
