@@ -28,6 +28,8 @@ func (e *RootError) Error() string { return "the account would be root on this h
 
 func rootErrorf(format string, args ...any) error { return &RootError{fmt.Sprintf(format, args...)} }
 
+const mayProxy = "may get nodes/proxy, and so run commands in every container"
+
 // confineAccount confines an account that is about to get its role.
 func (m *Manager) confineAccount(ctx context.Context, a Account) error {
 	if a.AllowRoot {
@@ -82,6 +84,9 @@ func (m *Manager) confine(ctx context.Context, p *permissions, namespace, name s
 	// All namespaces are checked before one is labelled, so that a rejected account changes nothing.
 	unlabelled := map[string]*corev1.Namespace{}
 	for _, b := range bindings {
+		if p.onlyProxies(b) {
+			return rootErrorf("the role %s %s", b.RoleRef.Name, mayProxy)
+		}
 		if b.Namespace == metav1.NamespaceAll {
 			return rootErrorf("the role %s writes in all namespaces", b.RoleRef.Name)
 		}
@@ -135,6 +140,9 @@ func (m *Manager) checkNamespace(ctx context.Context, p *permissions, ns *corev1
 	for _, b := range p.of(ns.Name, "") {
 		if b.Namespace == ns.Name {
 			continue
+		}
+		if p.onlyProxies(b) {
+			return rootErrorf("a service account of namespace %s has the role %s, which %s", ns.Name, b.RoleRef.Name, mayProxy)
 		}
 		if b.Namespace != metav1.NamespaceAll {
 			other, err := m.namespace(ctx, b.Namespace)

@@ -45,6 +45,9 @@ func TestGrantConfines(t *testing.T) {
 	roles := map[string][]rbacv1.PolicyRule{
 		"watcher":  {{Verbs: []string{"list"}, Resources: []string{"*"}}, {Verbs: []string{"create"}, Resources: []string{"events", "tokenreviews"}}},
 		"deployer": {{Verbs: []string{"patch"}, Resources: []string{"deployments"}}},
+		"monitor":  {{Verbs: []string{"get"}, APIGroups: []string{""}, Resources: []string{"nodes/metrics", "nodes/stats"}}},
+		"proxy":    {{Verbs: []string{"get"}, APIGroups: []string{""}, Resources: []string{"nodes/proxy"}}},
+		"getter":   {{Verbs: []string{"get"}, APIGroups: []string{"*"}, Resources: []string{"*"}}},
 		rootRole:   {{Verbs: []string{"*"}, Resources: []string{"*"}}},
 	}
 	editor := Account{Role: "edit", Namespace: "shop"}
@@ -65,6 +68,8 @@ func TestGrantConfines(t *testing.T) {
 		"another namespace's operator": {account: editor, objects: []runtime.Object{everywhere(rootRole, ofOperator)}, wantLabel: "baseline"},
 		"a reader":                     {account: Account{Role: "view", Namespace: "shop"}, objects: []runtime.Object{deployment}},
 		"a reader of all namespaces":   {account: Account{Role: "watcher"}},
+		"a reader of metrics":          {account: Account{Role: "monitor"}},
+		"nodes/proxy without effect":   {account: Account{Role: "getter", Namespace: "shop"}},
 		"an administrator":             {account: Account{Role: rootRole}},
 		"root is allowed":              {account: Account{Role: "edit", Namespace: "shop", AllowRoot: true}, objects: []runtime.Object{deployment}},
 
@@ -74,6 +79,9 @@ func TestGrantConfines(t *testing.T) {
 		"an operator in the namespace": {account: editor, objects: []runtime.Object{everywhere("deployer", ofShop)}, wantErr: "the role deployer in all namespaces"},
 		"a role of its group":          {account: editor, objects: []runtime.Object{everywhere(rootRole, groupOfShop)}, wantErr: "the role cluster-admin in all"},
 		"a role in another namespace":  {account: editor, objects: []runtime.Object{inWeb}, wantErr: "the role edit in namespace web"},
+		"nodes/proxy":                  {account: Account{Role: "proxy"}, wantErr: "the role proxy may get nodes/proxy"},
+		"nodes/proxy by a wildcard":    {account: Account{Role: "getter"}, wantErr: "the role getter may get nodes/proxy"},
+		"nodes/proxy in the namespace": {account: editor, objects: []runtime.Object{everywhere("proxy", ofShop)}, wantErr: "the role proxy, which may get nodes/proxy"},
 		"the node's namespace":         {account: Account{Role: "edit", Namespace: "kube-system"}, wantErr: "belongs to the node"},
 	} {
 		t.Run(name, func(t *testing.T) {

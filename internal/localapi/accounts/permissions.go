@@ -21,6 +21,9 @@ const rootRole = "cluster-admin"
 type permissions struct {
 	// writingRoles has the roles that write. A cluster role has no namespace.
 	writingRoles sets.Set[types.NamespacedName]
+	// proxyRoles has the cluster roles that may get nodes/proxy. A WebSocket begins with a GET, so that permission lets
+	// a client run commands in every container. It has an effect only if it is bound in all namespaces.
+	proxyRoles sets.Set[string]
 	// bindings has the bindings of those roles. A ClusterRoleBinding has no namespace.
 	bindings []rbacv1.RoleBinding
 }
@@ -46,7 +49,11 @@ func (m *Manager) readPermissions(ctx context.Context) (*permissions, error) {
 
 	// On a new node, these two roles have no rules until a controller has aggregated them.
 	p := &permissions{writingRoles: sets.New(types.NamespacedName{Name: "edit"}, types.NamespacedName{Name: "admin"})}
+	p.proxyRoles = sets.New[string]()
 	for _, role := range clusterRoles.Items {
+		if slices.ContainsFunc(role.Rules, reachesKubelet) {
+			p.proxyRoles.Insert(role.Name)
+		}
 		if slices.ContainsFunc(role.Rules, writes) {
 			p.writingRoles.Insert(types.NamespacedName{Name: role.Name})
 		}
@@ -76,13 +83,24 @@ func writes(rule rbacv1.PolicyRule) bool {
 	return slices.ContainsFunc(rule.Verbs, isWrite) && slices.ContainsFunc(rule.Resources, matters)
 }
 
-// add records a binding if its role writes.
+// reachesKubelet reports whether a rule allows getting nodes/proxy.
+func reachesKubelet(rule rbacv1.PolicyRule) bool {
+	hasAny := func(list []string, values ...string) bool { return sets.New(list...).HasAny(values...) }
+	return hasAny(rule.Verbs, "get", "*") && hasAny(rule.APIGroups, "", "*") && hasAny(rule.Resources, "nodes/proxy", "*/proxy", "*")
+}
+
+// onlyProxies reports whether a recorded binding is one of a role that does not write.
+func (p *permissions) onlyProxies(b rbacv1.RoleBinding) bool {
+	return b.Namespace == metav1.NamespaceAll && !p.writingRoles.Has(types.NamespacedName{Name: b.RoleRef.Name})
+}
+
+// add records a binding if its role writes, or reaches the kubelet.
 func (p *permissions) add(b rbacv1.RoleBinding) {
 	role := types.NamespacedName{Name: b.RoleRef.Name}
 	if b.RoleRef.Kind == "Role" {
 		role.Namespace = b.Namespace
 	}
-	if p.writingRoles.Has(role) {
+	if p.writingRoles.Has(role) || b.Namespace == metav1.NamespaceAll && p.proxyRoles.Has(role.Name) {
 		p.bindings = append(p.bindings, b)
 	}
 }
