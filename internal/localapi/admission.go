@@ -98,7 +98,10 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
 		custom("HoldfastPodAnnotator", func() (admission.Interface, error) { return annotatorPlugin{s.annotatePod}, nil }),
 		custom("HoldfastLimitedUsers", func() (admission.Interface, error) {
-			return &limitedUsersPlugin{client: a.client, defaultLevel: s.cfg.Security.PodSecurity, definesClaim: s.definesClaim}, nil
+			return &limitedUsersPlugin{
+				client: a.client, kubelet: NodeUser(s.cfg.NodeName), defaultLevel: s.cfg.Security.PodSecurity, hostBalances: s.cfg.HostIsLoadBalancer,
+				definesClaim: s.definesClaim, serviceDefinition: s.serviceDefinition,
+			}, nil
 		}),
 		custom("HoldfastHelmRevisions", func() (admission.Interface, error) {
 			return &helmRevisionsPlugin{isManaged: s.isManagedRelease}, nil

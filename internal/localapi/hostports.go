@@ -1,87 +1,82 @@
 package localapi
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
-	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	core "k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
-	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 )
 
 // This file has the rule that only the owner chooses ports of the host. A limited user's write may keep what a Service
-// publishes already, and may add the ports that the namespace lists.
-
-// anyNodePort stands for a node port that the API is about to allocate.
-var anyNodePort = portlist.Range{First: int32(nodePorts.Base), Last: int32(nodePorts.Base + nodePorts.Size - 1)}
+// publishes already, and may add the ports that the namespace lists. A node port that the user leaves to the API is no
+// choice, so the write is accepted. Both kinds are recorded in [portlist.ChoicesAnnotation], and the Service proxy
+// serves them only while they are listed.
 
 // A publication is one way in which a port of a Service is reached from outside.
 type publication struct {
-	ports    portlist.Range
+	// port is 0 for a node port that the API is about to allocate.
+	port     int32
 	protocol core.Protocol
 	// addresses identifies the addresses that have the port.
 	addresses string
 }
 
+// nodeAddresses are the addresses of a node port.
+const nodeAddresses = "node"
+
 func publicationsOf(service *core.Service, port core.ServicePort) []publication {
 	spec := &service.Spec
 	var all []publication
-	add := func(ports portlist.Range, addresses string) {
-		all = append(all, publication{ports, port.Protocol, addresses})
+	add := func(number int32, addresses string) {
+		all = append(all, publication{number, port.Protocol, addresses})
 	}
 
-	if len(spec.ExternalIPs) > 0 { //nolint:staticcheck // deprecated, but still served
-		add(portlist.Port(port.Port), "external")
+	if len(externalIPs(service)) > 0 {
+		add(port.Port, "external")
 	}
 	if spec.Type == core.ServiceTypeLoadBalancer {
-		add(portlist.Port(port.Port), fmt.Sprintf("load balancer %q at %q", ptr.Deref(spec.LoadBalancerClass, ""), requestedAddresses(service)))
+		add(port.Port, fmt.Sprintf("load balancer %q at %q", ptr.Deref(spec.LoadBalancerClass, ""), requestedAddresses(service)))
 	}
-	switch {
-	case port.NodePort == 0 && allocatesNodePorts(service):
-		add(anyNodePort, "node")
-	case port.NodePort != 0 && (spec.Type == core.ServiceTypeLoadBalancer || spec.Type == core.ServiceTypeNodePort):
-		add(portlist.Port(port.NodePort), "node")
+	if allocatesNodePorts(service) || port.NodePort != 0 && spec.Type == core.ServiceTypeLoadBalancer {
+		add(port.NodePort, nodeAddresses)
 	}
 	return all
+}
+
+// publications returns each publication of a stored Service, with its port.
+func publications(service *core.Service) map[publication]core.ServicePort {
+	all := map[publication]core.ServicePort{}
+	for _, port := range service.Spec.Ports {
+		for _, p := range publicationsOf(service, port) {
+			all[p] = port
+		}
+	}
+	return all
+}
+
+func externalIPs(service *core.Service) []string {
+	return service.Spec.ExternalIPs //nolint:staticcheck // deprecated, but still served
 }
 
 func requestedAddresses(service *core.Service) string {
 	return loadbalancer.RequestedAddresses(&corev1.Service{ObjectMeta: service.ObjectMeta, Spec: corev1.ServiceSpec{LoadBalancerIP: service.Spec.LoadBalancerIP}})
 }
 
-// unlistedPorts returns, by the index of each port of service, the ports of the host that a write would newly publish
-// although they are not listed.
-func unlistedPorts(service, old *core.Service, listed portlist.List) map[int][]portlist.Range {
-	published := sets.New[publication]()
-	for _, port := range old.Spec.Ports {
-		published.Insert(publicationsOf(old, port)...)
-	}
-	unlisted := map[int][]portlist.Range{}
-	for i, port := range service.Spec.Ports {
-		for _, p := range publicationsOf(service, port) {
-			if !published.Has(p) && !listed.Has(p.ports) {
-				unlisted[i] = append(unlisted[i], p.ports)
-			}
-		}
-	}
-	return unlisted
-}
-
-// limitPorts returns why a limited user may not write a Service, or nil. It turns off the allocation of a
-// LoadBalancer's node ports, which is on by default, and which the host's load balancer does not need.
-func limitPorts(service, old *core.Service, namespace *corev1.Namespace) error {
-	if !sets.New(old.Spec.ExternalIPs...).HasAll(service.Spec.ExternalIPs...) { //nolint:staticcheck // deprecated, but still served
+// limitPorts returns why a limited user may not write a Service, or nil.
+func limitPorts(ctx context.Context, service, old *core.Service, namespace *corev1.Namespace) error {
+	if !sets.New(externalIPs(old)...).HasAll(externalIPs(service)...) {
 		return errors.New("spec.externalIPs: only the node's owner may set external IPs in this namespace; use the type LoadBalancer")
 	}
 	// A request for an address takes it from the Service that has the port on all addresses.
@@ -89,114 +84,85 @@ func limitPorts(service, old *core.Service, namespace *corev1.Namespace) error {
 		return errors.New("only the node's owner may request an address in this namespace; remove spec.loadBalancerIP or the annotation that requests it")
 	}
 
-	listed := portlist.Of(namespace)
-	keepNodePorts(service, old)
-	needsNodePort := slices.ContainsFunc(service.Spec.Ports, func(p core.ServicePort) bool { return p.NodePort == 0 })
-	if service.Spec.Type == core.ServiceTypeLoadBalancer && needsNodePort && !listed.Has(anyNodePort) {
-		service.Spec.AllocateLoadBalancerNodePorts = new(false)
+	listed, published := portlist.Of(namespace), publications(old)
+	var unlisted []portlist.Range
+	hasUnnamed := false
+	for p := range publications(service) {
+		switch _, isPublished := published[p]; {
+		case p.port == 0:
+			hasUnnamed = true
+		case !isPublished && !listed.Has(portlist.Port(p.port)):
+			unlisted = append(unlisted, portlist.Port(p.port))
+		}
 	}
 
-	var ranges []portlist.Range
-	for _, ports := range unlistedPorts(service, old, listed) {
-		ranges = append(ranges, ports...)
-	}
-	missing := portlist.List{}.With(ranges...)
-	switch allow := portlist.AllowCommand(namespace, missing); {
-	case missing.Has(anyNodePort):
-		return fmt.Errorf("spec.ports: set each nodePort to a port that the node's owner has listed for this namespace; to allow any node port, the owner runs %q", allow)
+	const remedy = "to publish a port, set nodePort to one that the node's owner has listed for this namespace"
+	switch missing := (portlist.List{}).With(unlisted...); {
 	case len(missing) > 0:
-		return fmt.Errorf("spec.ports: the node's owner has not listed port %s of the host for this namespace; to allow it, the owner runs %q", missing, allow)
+		return fmt.Errorf("spec.ports: the node's owner has not listed port %s of the host for this namespace; to allow it, the owner runs %q",
+			missing, portlist.AllowCommand(namespace, missing))
+	case hasUnnamed && !portlist.AppliesTo(namespace):
+		return errors.New("spec.ports: " + remedy) // The Service proxy would publish the allocated port.
+	case hasUnnamed:
+		warning.AddWarning(ctx, "", "spec.ports: a node port that is picked at random is not published unless it is listed; "+remedy)
 	}
 	return nil
 }
 
-// admitApply handles an administrator's write. A server-side apply leaves the ports of other writers in a Service, so
-// it would publish a port that a limited user has added while the type was ClusterIP. Such a port is removed.
-func (p *limitedUsersPlugin) admitApply(ctx context.Context, a admission.Attributes, service, old *core.Service) error {
-	options, isUpdate := a.GetOperationOptions().(*metav1.UpdateOptions)
-	if !isUpdate || a.GetSubresource() != "" {
-		return nil
-	}
-	applied := appliedPorts(service, options.FieldManager)
-	if len(applied) == 0 {
-		return nil
-	}
-	keepUnchecked(service, old) // A user can edit managedFields so that an apply removes the annotation.
-
-	isForeign := func(port core.ServicePort) bool {
-		_, isApplied := applied[fmt.Sprintf(`k:{"port":%d,"protocol":%q}`, port.Port, port.Protocol)]
-		return !isApplied && slices.ContainsFunc(old.Spec.Ports, func(o core.ServicePort) bool { return o.Port == port.Port && o.Protocol == port.Protocol })
-	}
-	if !slices.ContainsFunc(service.Spec.Ports, isForeign) {
-		return nil
-	}
-	namespace, err := p.namespaceOf(ctx, a)
-	if err != nil || !podsecurity.IsLimited(namespace) {
-		return err
-	}
-
-	keepNodePorts(service, old)
-	unlisted := unlistedPorts(service, old, portlist.Of(namespace))
-	var kept []core.ServicePort
-	for i, port := range service.Spec.Ports {
-		if isForeign(port) && len(unlisted[i]) > 0 {
-			warning.AddWarning(ctx, "", fmt.Sprintf("removed port %d, which another client has added, and which the namespace does not list", port.Port))
-			continue
-		}
-		kept = append(kept, port)
-	}
-	service.Spec.Ports = kept
-	return nil
+// An authorship says who has chosen the ports in one write of a Service.
+type authorship struct {
+	// record is the value of [portlist.ChoicesAnnotation] that applies to the old Service.
+	record string
+	// isForeign reports whether a new publication of a port is not the owner's choice.
+	isForeign func(core.ServicePort) bool
+	// definition is the owner's document of the Service, or nil. What it contains is the owner's choice.
+	definition *corev1.Service
 }
 
-// appliedPorts returns the keys of the ports that a field manager has applied.
-func appliedPorts(service *core.Service, manager string) map[string]json.RawMessage {
-	var fields struct {
-		Spec struct {
-			Ports map[string]json.RawMessage `json:"f:ports"`
-		} `json:"f:spec"`
-	}
-	for _, entry := range service.ManagedFields {
-		if entry.Manager == manager && entry.Operation == metav1.ManagedFieldsOperationApply && entry.Subresource == "" && entry.FieldsV1 != nil {
-			_ = json.Unmarshal([]byte(entry.FieldsV1.GetRawString()), &fields) // the API has encoded it
-		}
-	}
-	return fields.Spec.Ports
-}
-
-// keepUnchecked undoes a change of [portlist.UncheckedAnnotation].
-func keepUnchecked(service, old *core.Service) {
-	if record, ok := old.Annotations[portlist.UncheckedAnnotation]; ok {
-		metav1.SetMetaDataAnnotation(&service.ObjectMeta, portlist.UncheckedAnnotation, record)
-	} else {
-		delete(service.Annotations, portlist.UncheckedAnnotation)
-	}
-}
-
-func allocatesNodePorts(service *core.Service) bool {
-	if service.Spec.Type == core.ServiceTypeLoadBalancer {
-		return ptr.Deref(service.Spec.AllocateLoadBalancerNodePorts, true)
-	}
-	return service.Spec.Type == core.ServiceTypeNodePort
-}
-
-// keepNodePorts does what the API does after admission: a port without a node port keeps that of the old port with
-// its name, unless another port requests it.
-func keepNodePorts(service, old *core.Service) {
-	if !allocatesNodePorts(old) || !allocatesNodePorts(service) {
-		return
-	}
-	byName := map[string]int32{}
-	for _, port := range old.Spec.Ports {
-		byName[port.Name] = port.NodePort
-	}
-	requested := sets.New[int32]()
+// recordChoices writes [portlist.ChoicesAnnotation]. A publication that the old Service has too keeps its entry.
+func recordChoices(service, old *core.Service, by authorship) {
+	published := publications(old)
+	hasOwnersAddresses := by.definition != nil && sets.New(by.definition.Spec.ExternalIPs...).HasAll(externalIPs(service)...) //nolint:staticcheck // still served
+	entries := sets.New[string]()
 	for _, port := range service.Spec.Ports {
-		requested.Insert(port.NodePort)
-	}
-	for i, port := range service.Spec.Ports {
-		if kept := byName[port.Name]; port.NodePort == 0 && !requested.Has(kept) {
-			service.Spec.Ports[i].NodePort = kept
+		var choices portlist.Choices
+		if len(externalIPs(service)) > 0 && !hasOwnersAddresses {
+			choices.ExternalIPs = portlist.ParseChoices(by.record, port.Port, corev1.Protocol(port.Protocol)).ExternalIPs
 		}
+
+		for _, p := range publicationsOf(service, port) {
+			var c portlist.Choices
+			switch before, isPublished := published[p]; {
+			case defines(by.definition, port, p):
+			case isPublished:
+				c = portlist.ParseChoices(by.record, before.Port, corev1.Protocol(before.Protocol))
+			case by.isForeign(port):
+				c = portlist.Choices{Port: true, NodePort: true, Allocated: p.port == 0}
+			}
+			if p.addresses == nodeAddresses {
+				choices.NodePort, choices.Allocated = c.NodePort, c.Allocated
+			} else {
+				choices.Port = choices.Port || c.Port
+			}
+		}
+		entries.Insert(choices.Entries(port.Port, corev1.Protocol(port.Protocol))...)
 	}
+
+	delete(service.Annotations, portlist.ChoicesAnnotation)
+	if entries.Len() > 0 {
+		metav1.SetMetaDataAnnotation(&service.ObjectMeta, portlist.ChoicesAnnotation, strings.Join(sets.List(entries), ","))
+	}
+}
+
+// defines reports whether a document, which may be nil, asks for a publication of a port.
+func defines(definition *corev1.Service, port core.ServicePort, p publication) bool {
+	return definition != nil && slices.ContainsFunc(definition.Spec.Ports, func(d corev1.ServicePort) bool {
+		isSamePort := d.Port == port.Port && cmp.Or(d.Protocol, corev1.ProtocolTCP) == corev1.Protocol(port.Protocol)
+		hasNodePort := d.NodePort == port.NodePort || definition.Spec.Type == corev1.ServiceTypeNodePort
+		return isSamePort && (p.addresses != nodeAddresses || hasNodePort)
+	})
+}
+
+func hasPort(service *core.Service, port core.ServicePort) bool {
+	return slices.ContainsFunc(service.Spec.Ports, func(p core.ServicePort) bool { return p.Port == port.Port && p.Protocol == port.Protocol })
 }

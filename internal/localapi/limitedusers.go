@@ -22,14 +22,18 @@ import (
 )
 
 // limitedUsersPlugin is the admission plugin that gives limited users no more of the host than the owner has chosen.
-// Pod Security covers their pods. This plugin covers the ports of Services (hostports.go), the owner's claims
-// (ownerclaims.go), and the settings of the namespace on which all of that depends.
+// Pod Security covers their pods. This plugin covers its version (podbaseline.go), the ports of Services (hostports.go),
+// the owner's Services and claims (ownerservices.go, ownerclaims.go), and the settings of the namespace on which all of
+// that depends.
 type limitedUsersPlugin struct {
 	administrators
 
-	client       kubernetes.Interface
-	defaultLevel string           // of Pod Security, or ""
-	definesClaim ClaimDefinitions // may be nil
+	client            kubernetes.Interface
+	kubelet           string             // user name
+	defaultLevel      string             // of Pod Security, or ""
+	hostBalances      bool               // whether the host is the load balancer of Services without a class
+	definesClaim      ClaimDefinitions   // may be nil
+	serviceDefinition ServiceDefinitions // may be nil
 }
 
 var (
@@ -49,25 +53,54 @@ func (p *limitedUsersPlugin) Admit(ctx context.Context, a admission.Attributes, 
 	if !ok {
 		old = &core.Service{}
 	}
-	if p.isAdministrator(ctx, a) {
-		return p.admitApply(ctx, a, service, old)
+	if a.GetSubresource() != "" {
+		return p.admitStatus(ctx, a, service, old)
 	}
 
-	keepUnchecked(service, old)
+	if p.hostBalances {
+		omitSpareNodePorts(service, old)
+	}
+	keepNodePorts(service, old)
+	if p.isAdministrator(ctx, a) {
+		return p.recordOwnersWrite(ctx, a, service, old)
+	}
+
 	namespace, err := p.limitedNamespace(ctx, a)
-	switch {
-	case namespace == nil:
+	if err != nil {
 		return err
-	case a.GetSubresource() == "":
-		return forbid(a, limitPorts(service, old, namespace))
-	case !equality.Semantic.DeepEqual(service.Status.LoadBalancer, old.Status.LoadBalancer) && !p.mayEverywhere(ctx, a):
+	}
+	isLimited := namespace != nil
+	if isLimited {
+		if err := limitPorts(ctx, service, old, namespace); err != nil {
+			if p.definitionOf(service).Exists {
+				err = errOwnersService // Listing the port would not help.
+			}
+			return forbid(a, err)
+		}
+	}
+	recordChoices(service, old, authorship{record: old.Annotations[portlist.ChoicesAnnotation], isForeign: func(core.ServicePort) bool { return isLimited }})
+	return nil
+}
+
+// admitStatus handles a write of a Service's status, which can change its annotations too.
+func (p *limitedUsersPlugin) admitStatus(ctx context.Context, a admission.Attributes, service, old *core.Service) error {
+	delete(service.Annotations, portlist.ChoicesAnnotation)
+	if record, ok := old.Annotations[portlist.ChoicesAnnotation]; ok {
+		metav1.SetMetaDataAnnotation(&service.ObjectMeta, portlist.ChoicesAnnotation, record)
+	}
+
+	if namespace, err := p.limitedNamespace(ctx, a); namespace == nil {
+		return err
+	}
+	changesAddresses := !equality.Semantic.DeepEqual(service.Status.LoadBalancer, old.Status.LoadBalancer) || requestedAddresses(service) != requestedAddresses(old)
+	if changesAddresses && !p.mayEverywhere(ctx, a) {
 		// The node routes the addresses of another controller's load balancer like external IPs.
 		return forbid(a, errors.New("only the controller of a load balancer may set its addresses"))
 	}
 	return nil
 }
 
-// Validate handles the other kinds. Only this phase sees a deleted object, also for each item of a collection.
+// Validate checks the final object. Only this phase sees a deleted object, also for each item of a collection.
 func (p *limitedUsersPlugin) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	obj := a.GetObject()
 	if a.GetOperation() == admission.Delete {
@@ -76,6 +109,10 @@ func (p *limitedUsersPlugin) Validate(ctx context.Context, a admission.Attribute
 	switch obj := obj.(type) {
 	case *core.Namespace:
 		return p.validateNamespace(ctx, a, obj)
+	case *core.Pod:
+		return p.validatePod(ctx, a, obj)
+	case *core.Service:
+		return p.validateService(ctx, a, obj)
 	case *core.PersistentVolumeClaim:
 		return p.validateClaim(ctx, a, obj)
 	case *apps.StatefulSet:

@@ -10,6 +10,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -85,6 +86,24 @@ func (u namespaceUser) wantPorts(name, want string) *corev1.Service {
 	return service
 }
 
+// wantChoices checks the record of the ports that the owner has not chosen.
+func (u namespaceUser) wantChoices(name, want string) {
+	u.t.Helper()
+	service, err := u.client.CoreV1().Services(u.namespace).Get(u.t.Context(), name, metav1.GetOptions{})
+	testkit.Must(u.t, err)
+	if got := service.Annotations[portlist.ChoicesAnnotation]; got != want {
+		u.t.Errorf("Service %s: got the choices %q, want %q", name, got, want)
+	}
+}
+
+func TestPortsOfServices(t *testing.T) {
+	s := start(t, func(cfg *Config) { cfg.HostIsLoadBalancer = true })
+	t.Run("listed ports", func(t *testing.T) { testHostPorts(t, s) })
+	t.Run("unnamed node ports", func(t *testing.T) { testUnnamedNodePorts(t, s) })
+	t.Run("node ports of load balancers", func(t *testing.T) { testSpareNodePorts(t, s) })
+	t.Run("the owner's Services", func(t *testing.T) { testOwnersServices(t, s) })
+}
+
 func testHostPorts(t *testing.T, s *Server) {
 	owner, user := limitedNamespace(t, s, "host-ports")
 
@@ -93,7 +112,6 @@ func testHostPorts(t *testing.T, s *Server) {
 		"type: LoadBalancer, loadBalancerClass: a.b/c, ports: [{port: 22}]":    "not listed port 22 ",
 		"type: LoadBalancer, ports: [{port: 8080, nodePort: 30081}]":           "not listed port 30081 ",
 		"type: NodePort, ports: [{port: 80, nodePort: 30081}]":                 "not listed port 30081 ",
-		"type: NodePort, ports: [{port: 8080}]":                                "8080,30000-32767",
 		"type: LoadBalancer, loadBalancerIP: 192.0.2.1, ports: [{port: 8080}]": "may request an address",
 		"externalIPs: [192.0.2.1], ports: [{port: 8080}]":                      "spec.externalIPs",
 	} {
@@ -106,43 +124,152 @@ func testHostPorts(t *testing.T, s *Server) {
 		user.apply("services", "listed", "type: LoadBalancer, ports: [{port: 8080}]"+further, "")
 		user.wantPorts("listed", "LoadBalancer 8080")
 	}
+	user.wantChoices("inside", "")
+	user.wantChoices("node", "80/TCP/nodePort")
+	user.wantChoices("listed", "8080/TCP")
 	user.patch("services/listed/status", `{"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}}`, "only the controller")
 
-	t.Log("the user edits the owner's Service")
-	const site = "type: LoadBalancer, loadBalancerIP: 192.0.2.1, externalIPs: [192.0.2.2], ports: [{name: a, port: 80}]"
+	t.Log("the user edits a Service that the owner has created by hand")
+	const site = "type: LoadBalancer, loadBalancerIP: 192.0.2.1, externalIPs: [192.0.2.2], ports: [{name: a, port: 80, nodePort: 30090}]"
 	owner.apply("services", "site", site, "")
-	before := owner.wantPorts("site", "LoadBalancer 80+")
+	owner.wantPorts("site", "LoadBalancer 80+")
 	user.apply("services", "site", site, "")
-	user.patch("services/site", `{"metadata": {"labels": {"a": "b"}}, "spec": {"ports": [{"port": 80, "nodePort": null, "targetPort": 81}]}}`, "")
+	user.patch("services/site", `{"metadata": {"labels": {"a": "b"}}, "spec": {"ports": [{"port": 80, "targetPort": 81}]}}`, "")
 	user.patch("services/site", `{"spec": {"ports": [{"name": "b", "port": 22}]}}`, "not listed port 22 ")
 	user.patch("services/site", `{"spec": {"ports": [{"port": 80, "protocol": "UDP"}]}}`, "not listed port 80,")
 	user.patch("services/site", `{"spec": {"ports": [{"port": 80, "nodePort": 29999}]}}`, "not listed port 29999 ")
 	user.patch("services/site", `{"spec": {"loadBalancerIP": null}}`, "not listed port 80 ")
 	user.patch("services/site", `{"spec": {"externalIPs": ["192.0.2.3"]}}`, "spec.externalIPs")
 	user.patch("services/site", `{"spec": {"ports": [{"port": 80}, {"name": "b", "port": 8080}], "$setElementOrder/ports": [{"port": 80}, {"port": 8080}]}}`, "")
-	if after := owner.wantPorts("site", "LoadBalancer 80+ 8080"); after.Spec.Ports[0].NodePort != before.Spec.Ports[0].NodePort {
-		t.Errorf("the node port has changed from %d to %d", before.Spec.Ports[0].NodePort, after.Spec.Ports[0].NodePort)
-	}
+	owner.wantPorts("site", "LoadBalancer 80+ 8080")
+	owner.wantChoices("site", "8080/TCP")
 
-	t.Log("only the owner changes the record of unchecked ports")
-	record := func(value string) string {
-		return fmt.Sprintf(`{"metadata": {"annotations": {%q: %s}}}`, portlist.UncheckedAnnotation, value)
-	}
-	owner.patch("services/listed", record(`"all"`), "")
-	for _, step := range []struct {
-		as   namespaceUser
-		want string
-	}{{user, "all"}, {owner, ""}} {
-		step.as.patch("services/listed", record("null"), "")
-		if got := owner.wantPorts("listed", "LoadBalancer 8080").Annotations[portlist.UncheckedAnnotation]; got != step.want {
-			t.Errorf("after its removal by the %s: got %q, want %q", step.as.manager, got, step.want)
-		}
-	}
+	t.Log("only the owner changes the record of choices")
+	removal := fmt.Sprintf(`{"metadata": {"annotations": {%q: null}}}`, portlist.ChoicesAnnotation)
+	user.patch("services/listed", removal, "")
+	user.patch("services/listed/status", removal, "")
+	owner.patch("services/listed", `{"metadata": {"labels": {"a": "b"}}}`, "")
+	owner.wantChoices("listed", "8080/TCP")
+	owner.patch("services/listed", removal, "")
+	owner.wantChoices("listed", "")
 
 	t.Log("an operator in another namespace needs no list")
 	operator := namespaceUser{t, limitedClient(t, s, "host-ports-operator"), "host-ports-operator", "operator"}
 	operator.apply("services", "gateway", "type: LoadBalancer, ports: [{port: 443}]", "")
-	operator.wantPorts("gateway", "LoadBalancer 443+")
+	operator.wantChoices("gateway", "")
+}
+
+func testUnnamedNodePorts(t *testing.T, s *Server) {
+	owner, user := limitedNamespace(t, s, "unnamed")
+	const solver = "type: NodePort, ports: [{name: a, port: 8089}]"
+	user.apply("services", "solver", solver, "")
+	user.apply("services", "solver", solver, "")
+	user.wantChoices("solver", "8089/TCP/allocated,8089/TCP/nodePort")
+
+	t.Log("no edit makes the port the owner's")
+	allocated := user.wantPorts("solver", "NodePort 8089+").Spec.Ports[0].NodePort
+	user.apply("services", "solver", fmt.Sprintf("type: NodePort, ports: [{name: a, port: 80, nodePort: %d}]", allocated), "")
+	user.wantChoices("solver", "80/TCP/allocated,80/TCP/nodePort")
+	user.patch("services/solver", `{"spec": {"type": "LoadBalancer"}}`, "not listed port 80 ")
+	user.patch("services/solver", `{"spec": {"ports": [{"port": 80, "nodePort": 29999}]}}`, "host-ports=8080,29999,30080")
+
+	t.Log("the owner's node ports need no list")
+	owner.apply("services", "own", solver, "")
+	user.apply("services", "own", solver, "")
+	owner.wantChoices("own", "")
+}
+
+func testSpareNodePorts(t *testing.T, s *Server) {
+	client := clientFor(t, s.AdminConfig())
+	newNamespace(t, client, "spare")
+	owner := namespaceUser{t, client, "spare", "owner"}
+	for _, step := range []struct{ spec, want string }{
+		{"type: LoadBalancer, ports: [{name: a, port: 80}]", "LoadBalancer 80"},
+		{"type: LoadBalancer, allocateLoadBalancerNodePorts: true, ports: [{name: a, port: 80}]", "LoadBalancer 80"},
+		{"type: LoadBalancer, ports: [{name: a, port: 80, nodePort: 30070}, {name: b, port: 81}]", "LoadBalancer 80+ 81"},
+		{"type: LoadBalancer, ports: [{name: a, port: 80}, {name: b, port: 81}]", "LoadBalancer 80 81"},
+		{"type: NodePort, ports: [{name: a, port: 80}, {name: b, port: 81, nodePort: 30071}]", "NodePort 80+ 81+"},
+		{"type: LoadBalancer, ports: [{name: a, port: 80}, {name: b, port: 81, nodePort: 30071}]", "LoadBalancer 80 81+"},
+		{"ports: [{name: a, port: 80}]", "ClusterIP 80"},
+		{"type: LoadBalancer, loadBalancerClass: a.b/c, ports: [{name: a, port: 80}]", "LoadBalancer 80+"},
+	} {
+		owner.apply("services", "web", step.spec, "")
+		owner.wantPorts("web", step.want)
+	}
+}
+
+// ownersService gives the owner the Services whose names begin with "owners". Their documents have port 80.
+func ownersService(service metav1.Object) ServiceDefinition {
+	if !strings.HasPrefix(service.GetName(), "owners") {
+		return ServiceDefinition{Known: true}
+	}
+	if service.GetName() == "owners-later" && service.GetLabels()["defined"] == "" {
+		return ServiceDefinition{Known: true}
+	}
+	return ServiceDefinition{Known: true, Exists: true, Document: &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}}
+}
+
+func testOwnersServices(t *testing.T, s *Server) {
+	owner, user := limitedNamespace(t, s, "owners-services")
+	const rejection = "only the owner may create it or change its spec"
+	const site = "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], selector: {app: a}, ports: [{name: a, port: 80}]"
+	owner.apply("services", "owners", site, "")
+	for _, patch := range []string{
+		`{"spec": {"ports": [{"name": "b", "port": 8080}]}}`,
+		`{"spec": {"ports": [{"name": "b", "port": 22}]}}`,
+		`{"spec": {"loadBalancerSourceRanges": null}}`,
+		`{"spec": {"selector": {"app": "b"}}}`,
+		`{"metadata": {"annotations": {"service.beta.kubernetes.io/load-balancer-source-ranges": "0.0.0.0/0"}}}`,
+	} {
+		user.patch("services/owners", patch, rejection)
+	}
+	user.apply("services", "owners", site, "")
+	user.patch("services/owners", `{"metadata": {"labels": {"a": "b"}}}`, "")
+	user.delete("services/owners", "")
+	user.apply("services", "owners", "ports: [{name: b, port: 22}]", rejection)
+
+	t.Log("the user has created the Service before the owner defines it")
+	user.apply("services", "owners-later", "ports: [{name: a, port: 80}, {name: b, port: 22}]", "")
+	owner.patch("services/owners-later", `{"metadata": {"labels": {"defined": "yes"}}}`, "")
+	for range 2 {
+		owner.apply("services", "owners-later", site, "")
+		owner.wantChoices("owners-later", "22/TCP")
+	}
+}
+
+func testLatestBaseline(t *testing.T, s *Server) {
+	const namespace = "latest-baseline"
+	owner, user := limitedNamespace(t, s, namespace)
+	owner.patch("", `{"metadata": {"labels": {"pod-security.kubernetes.io/enforce-version": "v1.18"}}}`, "")
+	create := func(name string, change func(*corev1.Pod)) error {
+		_, err := user.client.CoreV1().Pods(namespace).Create(t.Context(), testPod(namespace, name, change), metav1.CreateOptions{})
+		return err
+	}
+	probesHost := func(p *corev1.Pod) {
+		p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Host: "127.0.0.1", Port: intstr.FromInt32(80)}}}
+	}
+
+	testkit.Eventually(t, "a plain pod", func() error { return create("plain", func(*corev1.Pod) {}) })
+	testkit.Eventually(t, "the old version applies", func() error {
+		pod := testPod(namespace, "dry", func(p *corev1.Pod) { p.Spec.HostNetwork = true })
+		_, err := user.client.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		if err == nil || !strings.Contains(err.Error(), "baseline:v1.18") {
+			return fmt.Errorf("got %w", err)
+		}
+		return nil
+	})
+	if err := create("probe", probesHost); err == nil || !strings.Contains(err.Error(), `"baseline:latest"`) {
+		t.Errorf("a probe of the host: got %v, want a rejection", err)
+	}
+	user.patch("pods/plain/ephemeralcontainers",
+		`{"spec": {"ephemeralContainers": [{"name": "e", "image": "i", "securityContext": {"seccompProfile": {"type": "Unconfined"}}}]}}`, `"baseline:latest"`)
+
+	t.Log("a pod from before the label can be updated and deleted")
+	owner.patch("", `{"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "privileged"}}}`, "")
+	testkit.Eventually(t, "the pod is admitted", func() error { return create("probe", probesHost) })
+	owner.patch("", `{"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}}`, "")
+	user.patch("pods/probe", `{"metadata": {"labels": {"a": "b"}}}`, "")
+	user.delete("pods/probe", "")
 }
 
 // TestDefaultLevelLimitsNoOperator has the level of the hardened profile, which applies to every namespace.
@@ -165,20 +292,7 @@ func TestDefaultLevelLimitsNoOperator(t *testing.T) {
 		return err == nil
 	})
 	namespaceUser{t, anna, namespace, "anna"}.apply("services", "own", spec, "not listed port 443 ")
-}
-
-func testApplyPublishesNoForeignPort(t *testing.T, s *Server) {
-	owner, user := limitedNamespace(t, s, "foreign-ports")
-	const site = "type: LoadBalancer, ports: [{name: a, port: 80}]"
-	owner.apply("services", "site", site, "")
-	user.patch("services/site", `{"spec": {"type": "ClusterIP", "ports": [{"name": "b", "port": 22}]}}`, "")
-	owner.apply("services", "site", site, "")
-	owner.wantPorts("site", "LoadBalancer 80+")
-
-	// The owner's own additions stay.
-	owner.patch("services/site", `{"spec": {"ports": [{"name": "b", "port": 81}]}}`, "")
-	owner.apply("services", "site", site, "")
-	owner.wantPorts("site", "LoadBalancer 81+ 80+")
+	namespaceUser{t, anna, namespace, "anna"}.apply("services", "own", "type: NodePort, ports: [{port: 443}]", "set nodePort to one")
 }
 
 func testLimitedNamespace(t *testing.T, s *Server) {

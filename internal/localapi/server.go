@@ -92,6 +92,9 @@ type Config struct {
 	Security Security
 	// EnforcesPolicies is whether NetworkPolicies have an effect. Otherwise the server warns that they have none.
 	EnforcesPolicies bool
+	// HostIsLoadBalancer is whether the host serves the LoadBalancers without a class. They then get only the node
+	// ports that they name.
+	HostIsLoadBalancer bool
 	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
 	// Log receives messages for the operator. Required.
@@ -157,6 +160,8 @@ type Server struct {
 	isManagedRelease func(types.NamespacedName) bool
 	// Set by ConnectClaims; may be nil.
 	definesClaim ClaimDefinitions
+	// Set by ConnectServices; may be nil.
+	serviceDefinition ServiceDefinitions
 	// Set by ConnectManifests; may be nil.
 	revertWarning RevertWarning
 

@@ -25,6 +25,7 @@ func start(t *testing.T, change func(*Config)) *Server {
 	}
 	s.ConnectCharts(isManagedRelease)
 	s.ConnectClaims(isOwnersClaim)
+	s.ConnectServices(ownersService)
 	ctx, cancel := context.WithCancel(context.Background()) // t.Context ends before Cleanup
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -141,8 +142,7 @@ func TestAPI(t *testing.T) {
 		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
 		{"helm revisions", testHelmRevisions},
-		{"host ports", testHostPorts},
-		{"apply of the owner", testApplyPublishesNoForeignPort},
+		{"latest baseline", testLatestBaseline},
 		{"limited namespace", testLimitedNamespace},
 		{"claims of the owner", testOwnersClaims},
 		{"confined accounts", testConfinedAccounts},

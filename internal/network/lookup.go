@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"context"
+	"net"
 	"net/netip"
 	"time"
 
@@ -38,4 +39,14 @@ func (s *Services) LookupLocal(ctx context.Context, host string) []netip.Addr {
 		s.cfg.Log.Debug("cannot resolve a local name", "name", name, "err", err)
 	}
 	return addresses
+}
+
+// resolve returns the addresses that any of the node's clients may get for a name: some use only the host's resolvers.
+func (s *Services) resolve(ctx context.Context, host string) []netip.Addr {
+	local := s.LookupLocal(ctx, host)
+	addresses, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		s.cfg.Log.Debug("cannot resolve the name of a server", "name", host, "err", err)
+	}
+	return append(local, addresses...)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"os"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -105,6 +106,7 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 		networks = append(networks, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge(), PodSubnet: in.SubnetIPv6, ServiceRange: cfg.ServiceRange.IPv6})
 	}
 
+	servers := cfg.Node.Servers(os.Environ())
 	var proxies []*serviceproxy.Proxy
 	for _, n := range networks {
 		n.Allowed = cfg.Node.Network.Access().AllowedIn(iptables.FamilyOf(n.PodSubnet.Addr()))
@@ -117,6 +119,8 @@ func (s *Services) newProxies() ([]*serviceproxy.Proxy, error) {
 			Client:         s.client.CoreV1(),
 			Ports:          cfg.Ports,
 			NoLoadBalancer: !cfg.Node.Network.ServesLoadBalancers(),
+			Servers:        servers,
+			Resolve:        s.resolve,
 			Report:         cfg.Status.Reporter("service proxy for "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			ReportStatus:   cfg.Status.Reporter("load balancers in "+n.ServiceRange.String(), health.Node(cfg.Node.NodeName)),
 			Log:            cfg.Log.With("component", "serviceproxy"),

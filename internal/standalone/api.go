@@ -62,6 +62,7 @@ func newAPIServer(ctx context.Context, env *environment) (_ *apiServer, err erro
 		Metrics:          env.metrics,
 		Log:              env.logger(componentAPI),
 	}
+	cfg.HostIsLoadBalancer = !env.externalRuntime() && env.cfg.Network.ServesLoadBalancers()
 	a.encryption, err = configureSecurity(&cfg, env)
 	if err != nil {
 		return nil, err

@@ -112,6 +112,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	}
 	api.ConnectCharts(s.charts.Manages)
 	api.ConnectClaims(s.definesClaim)
+	api.ConnectServices(s.serviceDefinition)
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
 		Recursive:  true,

@@ -106,7 +106,7 @@ func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 
 	n.subtest("a stored port that was not checked is served once it is listed", func(*testing.T) {
 		n.kubectlIn(balancer("stored", 8105, ""), "create", "-f", "-")
-		n.kubectl("annotate", "service", "stored", portlist.UncheckedAnnotation+"=all")
+		n.kubectl("annotate", "service", "stored", portlist.ChoicesAnnotation+"=all")
 		n.awaitProblem(health.ServicePortNotListed, "stored")
 		n.eventually("the port is closed", w.host.refuses("tcp", "127.0.0.1:8105"))
 		n.eventually("the owner's port is served", w.host.serves("127.0.0.1:8103", "web"))

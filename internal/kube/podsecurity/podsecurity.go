@@ -60,14 +60,20 @@ func (p *Policy) Admits(namespace string, template *corev1.PodTemplateSpec) bool
 	return p.Violation(namespace, template) == ""
 }
 
-// Violation returns why a namespace rejects the pods of a template, or "".
+// Violation returns why a namespace rejects the pods of a template, or "". A namespace that enforces an older version of
+// a level enforces the latest "baseline" too.
 func (p *Policy) Violation(namespace string, template *corev1.PodTemplateSpec) string {
-	level := p.level(namespace)
-	result := policy.AggregateCheckResults(p.evaluator.EvaluatePod(level, &template.ObjectMeta, &template.Spec))
-	if result.Allowed {
-		return ""
+	levels := []api.LevelVersion{p.level(namespace)}
+	if enforced := levels[0]; enforced.Level != api.LevelPrivileged && !enforced.Version.Latest() {
+		levels = append(levels, api.LevelVersion{Level: api.LevelBaseline, Version: api.LatestVersion()})
 	}
-	return fmt.Sprintf("violates PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
+
+	for _, level := range levels {
+		if result := policy.AggregateCheckResults(p.evaluator.EvaluatePod(level, &template.ObjectMeta, &template.Spec)); !result.Allowed {
+			return fmt.Sprintf("violates PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
+		}
+	}
+	return ""
 }
 
 // IsRestrictive reports whether any namespace rejects some pods.

@@ -1,6 +1,7 @@
 // Package portlist reads the list of host ports that the owner lets limited users publish in a namespace.
 //
-// The embedded API rejects their writes that would publish any other port. Everything here is a pure function.
+// The embedded API rejects their writes that name any other port, and the Service proxy serves their ports only while
+// they are listed. Everything here is a pure function.
 package portlist
 
 import (
@@ -11,7 +12,9 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	psapi "k8s.io/pod-security-admission/api"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
@@ -53,6 +56,13 @@ func Parse(text string) (List, error) {
 func Of(namespace *v1.Namespace) List {
 	list, _ := Parse(namespace.Annotations[Annotation])
 	return list
+}
+
+// AppliesTo reports whether the list of a namespace limits its ports. That is so if the namespace is one for limited
+// users, or has a list and no Pod Security label.
+func AppliesTo(namespace *v1.Namespace) bool {
+	_, hasLabel := namespace.Labels[psapi.EnforceLevelLabel]
+	return podsecurity.IsLimited(namespace) || !hasLabel && len(Of(namespace)) > 0
 }
 
 // With returns a list that also has the ports of more.

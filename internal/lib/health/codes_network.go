@@ -12,7 +12,9 @@ const (
 	ServiceRulesFailed Code = "ServiceRulesFailed"
 	// ServiceRangeOverlaps means that another network of the host uses part of the Service range.
 	ServiceRangeOverlaps Code = "ServiceRangeOverlaps"
-	// ServicePortInUse means that another Service, a workload, a process or a firewall rule uses a Service's port.
+	// PortClosedByFirewall means that a firewall rule of the host keeps all other hosts from a published port.
+	PortClosedByFirewall Code = "PortClosedByFirewall"
+	// ServicePortInUse means that another Service, a workload, a process, a firewall rule or a setting of the node uses a Service's port.
 	ServicePortInUse Code = "ServicePortInUse"
 	// ServicePortNotListed means that a limited user has chosen a port that the namespace does not list, or an external IP, so it is not served.
 	ServicePortNotListed Code = "ServicePortNotListed"
@@ -22,6 +24,8 @@ const (
 	LoadBalancerIPUnavailable Code = "LoadBalancerIPUnavailable"
 	// NetworkPolicyNotEnforced means that a NetworkPolicy has no effect, because enforcement is off.
 	NetworkPolicyNotEnforced Code = "NetworkPolicyNotEnforced"
+	// NetworkPolicyUnguarded means that NetworkPolicies are enforced, but the kernel cannot stop a pod from using another pod's address.
+	NetworkPolicyUnguarded Code = "NetworkPolicyUnguarded"
 	// NetworkPolicyFailed means that the rules of NetworkPolicies cannot be applied, so the pods that they select do not start.
 	NetworkPolicyFailed Code = "NetworkPolicyFailed"
 )

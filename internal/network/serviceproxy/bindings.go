@@ -32,6 +32,8 @@ type binding struct {
 	except []netip.Addr
 	// onHost are the target's external endpoints that are pods or the host itself.
 	onHost []netip.AddrPort
+	// offLoopback leaves all loopback addresses out.
+	offLoopback bool
 }
 
 // A conflict is an [exposure] that is not served, with the reason.
@@ -42,7 +44,9 @@ type conflict struct {
 	noAddress bool
 	// withService is set if another Service has the port.
 	withService bool
-	message     string
+	// reserved is set if a server in the node's settings has the port.
+	reserved bool
+	message  string
 }
 
 // An assignment is the result of bind.
@@ -51,26 +55,31 @@ type assignment struct {
 	conflicts []conflict
 	// shadowed are the served exposures whose port other software has begun to use. That software gets no traffic.
 	shadowed []conflict
-	// withheld are the exposures that get no port although it may be free.
+	// withheld are the exposures that do not meet their conditions.
 	withheld []candidate
 }
 
 // bind decides which exposures are served, and returns the next holds of the port registry. ports must be
-// sorted by oldestFirst. An exposure for which withholds is true takes no part.
+// sorted by oldestFirst. An exposure that its limit withholds takes no part.
 //
 // A port stays with its holder. A free port goes to the oldest Service, unless an occupant has it: a nat rule
 // would silently capture the occupant's traffic, that of the host's SSH server for example. If the occupant has
 // only an address that clients do not use, as systemd-resolved has 127.0.0.53, the Service is served on the
 // other addresses. A Service on all addresses leaves a further address of the host to a Service that requests it.
-func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold, withholds func(*servicePort, exposure) bool) (assignment, []portregistry.Hold) {
+func bind(ports []*servicePort, host *hostState, network Network, holds []portregistry.Hold, limitOf func(*servicePort, exposure) limit) (assignment, []portregistry.Hold) {
 	b := binder{
 		host: host, network: network, holds: holds, index: portregistry.NewIndex(holds),
 		hasCandidate: map[int]bool{}, bound: map[frontend]int{},
 	}
 	var candidates []candidate
 	for _, c := range network.candidates(ports, holds, b.index) {
-		if withholds(c.target, c.exposure) {
+		c.limit = limitOf(c.target, c.exposure)
+		if c.limit.setting != "" {
+			b.conflicts = append(b.conflicts, b.reservedConflict(c))
+		} else if c.limit.withheld {
 			b.withheld = append(b.withheld, c)
+		}
+		if c.limit.withheld {
 			continue
 		}
 		candidates = append(candidates, c)
@@ -150,7 +159,7 @@ func (b *binder) bind(c candidate, lender int) (isNext, borrows bool) {
 		}
 	}
 
-	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network)}
+	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network), offLoopback: c.limit.offLoopback}
 	earlier := slices.DeleteFunc(b.overlapping(c.frontend), func(o binding) bool { return lender >= 0 && !o.addr.IsValid() })
 	service, ofServices := next.checkServices(earlier, b.host)
 	holder, ofHolders := next.checkOccupants(holders, b.host, b.network.gateway())

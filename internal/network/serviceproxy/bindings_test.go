@@ -40,7 +40,7 @@ func TestBind(t *testing.T) {
 			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{frontend: tc.occupant, owner: "daemon", socket: true}}}
 			endpoint, _ := netip.ParseAddrPort(tc.endpoint)
 			port := &servicePort{exposures: []exposure{{frontend: tc.exposure}}, serving: []netip.AddrPort{endpoint}}
-			result, _ := bind([]*servicePort{port}, host, testNetwork, nil, Config{}.withholds)
+			result, _ := bind([]*servicePort{port}, host, testNetwork, nil, noLimit)
 			var got []string
 			for _, b := range result.bindings {
 				got = append(got, fmt.Sprint(b.except))
@@ -71,7 +71,7 @@ func TestBindAfterAnotherService(t *testing.T) {
 	} {
 		a, b := &servicePort{exposures: []exposure{{frontend: tc.earlier}}}, &servicePort{exposures: []exposure{{frontend: tc.later}}}
 		a.service.Name, b.service.Name = "a", "b"
-		result, _ := bind([]*servicePort{a, b}, &hostState{addresses: addresses, published: addresses}, testNetwork, nil, Config{}.withholds)
+		result, _ := bind([]*servicePort{a, b}, &hostState{addresses: addresses, published: addresses}, testNetwork, nil, noLimit)
 		got := fmt.Sprint(result.bindings[len(result.bindings)-1].except)
 		if len(result.conflicts) > 0 {
 			got = result.conflicts[0].message
@@ -106,7 +106,7 @@ func TestFurtherAddressStaysWithItsService(t *testing.T) {
 		{"the next sync", []*servicePort{port("a", further), port("b", further)}, "b"},
 	} {
 		var result assignment
-		result, holds = bind(step.ports, host, testNetwork, holds, Config{}.withholds)
+		result, holds = bind(step.ports, host, testNetwork, holds, noLimit)
 		for i := range holds {
 			holds[i].Application = holds[i].Owner.Name
 		}
@@ -132,9 +132,9 @@ func BenchmarkBind(b *testing.B) {
 				}
 				ports = append(ports, port)
 			}
-			_, holds := bind(ports, &hostState{}, testNetwork, nil, Config{}.withholds)
+			_, holds := bind(ports, &hostState{}, testNetwork, nil, noLimit)
 			for b.Loop() {
-				bind(ports, &hostState{}, testNetwork, holds, Config{}.withholds)
+				bind(ports, &hostState{}, testNetwork, holds, noLimit)
 			}
 		})
 	}
@@ -166,3 +166,5 @@ func TestNATOccupants(t *testing.T) {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 }
+
+func noLimit(*servicePort, exposure) limit { return limit{} }

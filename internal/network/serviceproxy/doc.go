@@ -15,10 +15,12 @@
 // proxy adds no route and translates cluster IPs only for the node's own pods.
 //
 // Which Service gets a port of the host is decided in bindings.go, and recorded in package portregistry.
+// limits.go has the rules for namespaces with limited users.
 //
 // A Proxy serves one IP family; a dual-stack node has two.
 //
 // Besides its watcher of the host's network, Run has two goroutines. The sync loop
 // alone touches the kernel. The status loop alone writes to the API. The sync loop
 // reads from it only before a Service gets a port of the host, so a slow API delays a rule by two seconds at most.
+// A slow resolver can add two more, while a limited namespace has the port number of a server in the node's settings.
 package serviceproxy

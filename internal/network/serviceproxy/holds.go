@@ -17,6 +17,7 @@ import (
 type candidate struct {
 	exposure
 	target *servicePort
+	limit  limit
 	// hold is the hold that the Service has if held is set, and otherwise the one that it would get.
 	hold portregistry.Hold
 	held bool

@@ -75,6 +75,9 @@ func (c conflict) problem() health.Problem {
 	if c.loadBalancer && c.withService {
 		p.Hint = hostport.ShareRemedy
 	}
+	if c.reserved {
+		p.Hint = "choose another port; or, if the node is meant to use this Service, move it to a namespace without a Pod Security label"
+	}
 	if c.noAddress {
 		p.Code = health.LoadBalancerIPUnavailable
 		p.Hint = "add the address to an interface of the host, or remove it from the Service to use all addresses"

@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 const (
@@ -51,6 +52,10 @@ type Config struct {
 	// NoLoadBalancer leaves LoadBalancer Services to another controller. Default: the host serves
 	// those without a class.
 	NoLoadBalancer bool
+	// Servers are the servers in the node's settings, whose ports no limited namespace gets. Default: none.
+	Servers []nodeconfig.Server
+	// Resolve returns the addresses of a server's name, or none if the lookup fails. Calls may be concurrent.
+	Resolve func(ctx context.Context, name string) []netip.Addr
 	// Report receives the current problems each time they change.
 	Report func([]health.Problem)
 	// ReportStatus is like Report, for the problems that arise in writing the status of Services.

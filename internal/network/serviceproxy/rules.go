@@ -340,13 +340,16 @@ func (n Network) addFrontend(r ruleset, b binding, target chain) {
 			r.add(from, "-s %s %s", source, rule)
 		}
 	}
-	servesLoopback := !b.addr.IsValid() && !n.isIPv6()
+	coversLoopback := !b.addr.IsValid() && !n.isIPv6()
 	hasRemoteEndpoints := len(b.onHost) < len(b.target.external)
-	if servesLoopback && hasRemoteEndpoints {
+	loopback := "-d 127.0.0.0/8 " + b.match()
+	switch {
+	case coversLoopback && b.offLoopback:
+		r.add(from, "%s -j RETURN", loopback)
+	case coversLoopback && hasRemoteEndpoints:
 		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
 		// host, the closed port refuses the connection.
 		local := n.portChain(b.target, "loopback")
-		loopback := "-d 127.0.0.0/8 " + b.match()
 		r[local] = n.balance(b.target, b.onHost)
 		admit(loopback, local)
 		r.add(from, "%s -j RETURN", loopback)

@@ -25,7 +25,7 @@ type portInfo struct {
 	hostBalanced bool
 	pin          pin
 	clients      clients
-	unchecked    portlist.Unchecked
+	choices      portlist.Choices
 }
 
 func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
@@ -37,7 +37,7 @@ func (c Config) newPortInfo(port *v1.ServicePort, service *v1.Service, base *pro
 		hostBalanced:        c.isHostBalanced(service),
 		pin:                 c.Network.pin(service),
 		clients:             c.Network.clients(service),
-		unchecked:           portlist.UncheckedIn(service, port),
+		choices:             portlist.ParseChoices(service.Annotations[portlist.ChoicesAnnotation], port.Port, port.Protocol),
 	}
 }
 
@@ -94,12 +94,15 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, clients: info.clients, affinity: info.StickyMaxAgeSeconds(),
 	}
 	if info.NodePort() != 0 {
-		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, condition: listedIf(info.unchecked.NodePort)})
+		e := exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}, condition: listedIf(info.choices.NodePort)}
+		if info.choices.Allocated {
+			e.condition = optional
+		}
+		s.exposures = append(s.exposures, e)
 	}
 
 	balanced := func(addr netip.Addr) exposure {
-		isUnchecked := info.unchecked.Port || info.unchecked.LoadBalancer
-		return exposure{frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, condition: listedIf(isUnchecked)}
+		return exposure{frontend: frontend{protocol, addr, port}, loadBalancer: info.hostBalanced, condition: listedIf(info.choices.Port)}
 	}
 	switch {
 	case !info.hostBalanced:
@@ -116,8 +119,8 @@ func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []prox
 
 	s.hostBalanced = info.hostBalanced
 	for _, ip := range info.ExternalIPs() {
-		e := exposure{frontend: frontend{protocol, toAddr(ip), port}, condition: listedIf(info.unchecked.Port)}
-		if info.unchecked.ExternalIPs {
+		e := exposure{frontend: frontend{protocol, toAddr(ip), port}, condition: listedIf(info.choices.Port)}
+		if info.choices.ExternalIPs {
 			e.condition = never
 		}
 		s.exposures = append(s.exposures, e)

@@ -39,6 +39,8 @@ type syncer struct {
 	// natOccupants are the host ports that the nat rules of other software use, as of the last inspection.
 	natOccupants []occupant
 	sockets      socketScan
+	// lookups has the names of the node's servers that have been resolved.
+	lookups map[string]lookup
 	// loopbackAllowed is whether route_localnet has been set since the last inspection.
 	loopbackAllowed bool
 	// bridgeIndex is the interface to which host.bridgeNetfilter applies.
@@ -54,7 +56,7 @@ type socketScan struct {
 
 func newSyncer(cfg Config) *syncer {
 	return &syncer{
-		cfg: cfg, firewall: firewall{network: cfg.Network},
+		cfg: cfg, firewall: firewall{network: cfg.Network}, lookups: map[string]lookup{},
 		services: proxy.ServicePortMap{}, endpoints: proxy.EndpointsMap{}, rules: map[*servicePort]portRules{},
 	}
 }
@@ -199,6 +201,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	}
 
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
+	s.resolveServers(ctx)
 	s.assign()
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
 	maps.Copy(desired, network.baseRules(&s.host, dns))
@@ -217,7 +220,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 // assign decides which exposures are served. No pod can get a port between that decision and its record.
 func (s *syncer) assign() {
 	s.cfg.Ports.Update(func(holds []portregistry.Hold) []portregistry.Hold {
-		s.assignment, holds = bind(s.sorted, &s.host, s.cfg.Network, holds, s.cfg.withholds)
+		s.assignment, holds = bind(s.sorted, &s.host, s.cfg.Network, holds, s.limitOf)
 		return holds
 	})
 }

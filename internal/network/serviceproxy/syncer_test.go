@@ -59,6 +59,9 @@ func newFixture() *fixture { return newFixtureWith(Config{}) }
 
 func newFixtureWith(cfg Config) *fixture {
 	cfg.Network, cfg.NodeName = testNetwork, "node"
+	if cfg.Namespaces == nil {
+		cfg.Namespaces = namespaceWith("", "")
+	}
 	f := &fixture{
 		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, cfg.newPortInfo, nil),
 		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, "node", nil, nil),

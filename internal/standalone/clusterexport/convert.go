@@ -143,6 +143,7 @@ func (p *planner) convertService(original *object, service *corev1.Service) {
 	}
 
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.LoadBalancerClass == nil {
+		spec.AllocateLoadBalancerNodePorts = nil // The node has turned it off, but a cloud's load balancer needs node ports.
 		var ports []string
 		for _, port := range spec.Ports {
 			if port.NodePort != 0 {

@@ -115,7 +115,7 @@ var (
 		"Create a dual-stack cluster, or remove ipFamilies and ipFamilyPolicy from the exported file.",
 	}
 	topicLoadBalancer = topic{
-		"LoadBalancer", "A cluster has no built-in load balancer, so these Services no longer listen on the host's ports. Their node ports are unchanged.",
+		"LoadBalancer", "A cluster has no built-in load balancer, so these Services no longer listen on the host's ports. They keep the node ports that they name, and get one for each other port.",
 		"Install a load balancer such as MetalLB, or connect to the node ports.",
 	}
 	topicNetworkPolicy = topic{

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -60,7 +61,9 @@ func addresses(s *v1.Service, hostIP string) []string {
 		for _, ip := range s.Spec.ExternalIPs {
 			external = append(external, withPort(ip, p.Port))
 		}
-		if p.NodePort != 0 && len(s.Status.LoadBalancer.Ingress) == 0 {
+		// A node port that was allocated for a limited user is usually not published.
+		isAllocated := portlist.ParseChoices(s.Annotations[portlist.ChoicesAnnotation], p.Port, p.Protocol).Allocated
+		if p.NodePort != 0 && !isAllocated && len(s.Status.LoadBalancer.Ingress) == 0 {
 			external = append(external, withPort(hostIP, p.NodePort))
 		}
 		internal = append(internal, withPort(s.Spec.ClusterIP, p.Port))

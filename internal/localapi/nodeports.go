@@ -1,0 +1,80 @@
+package localapi
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+	core "k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/utils/ptr"
+)
+
+// omitSpareNodePorts leaves a LoadBalancer only the node ports that a client has named. A cloud's load balancer
+// connects to node ports, so the API allocates them by default. Where the host is the load balancer, each would only be
+// a second, random port that is open.
+func omitSpareNodePorts(service, old *core.Service) {
+	if service.Spec.Type != core.ServiceTypeLoadBalancer || service.Spec.LoadBalancerClass != nil {
+		return
+	}
+	service.Spec.AllocateLoadBalancerNodePorts = new(false)
+	if !allocatesNodePorts(old) || len(service.ManagedFields) == 0 {
+		return
+	}
+
+	// The API allocates a port after it has recorded who wrote each field, so an allocated port has no field manager.
+	named := namedNodePorts(service)
+	for i, port := range service.Spec.Ports {
+		if !named.Has(fmt.Sprintf(`k:{"port":%d,"protocol":%q}`, port.Port, port.Protocol)) {
+			service.Spec.Ports[i].NodePort = 0
+		}
+	}
+}
+
+// namedNodePorts returns the keys of the ports whose nodePort has a field manager.
+func namedNodePorts(service *core.Service) sets.Set[string] {
+	keys := sets.New[string]()
+	for _, entry := range service.ManagedFields {
+		var fields struct {
+			Spec struct {
+				Ports map[string]map[string]any `json:"f:ports"`
+			} `json:"f:spec"`
+		}
+		if entry.FieldsV1 != nil {
+			_ = json.Unmarshal([]byte(entry.FieldsV1.GetRawString()), &fields) // the API has encoded it
+		}
+		for key, port := range fields.Spec.Ports {
+			if _, isManaged := port["f:nodePort"]; isManaged {
+				keys.Insert(key)
+			}
+		}
+	}
+	return keys
+}
+
+func allocatesNodePorts(service *core.Service) bool {
+	if service.Spec.Type == core.ServiceTypeLoadBalancer {
+		return ptr.Deref(service.Spec.AllocateLoadBalancerNodePorts, true)
+	}
+	return service.Spec.Type == core.ServiceTypeNodePort
+}
+
+// keepNodePorts does what the API does after admission: a port without a node port keeps that of the old port with
+// its name, unless another port requests it.
+func keepNodePorts(service, old *core.Service) {
+	if !allocatesNodePorts(old) || !allocatesNodePorts(service) {
+		return
+	}
+	byName := map[string]int32{}
+	for _, port := range old.Spec.Ports {
+		byName[port.Name] = port.NodePort
+	}
+	requested := sets.New[int32]()
+	for _, port := range service.Spec.Ports {
+		requested.Insert(port.NodePort)
+	}
+	for i, port := range service.Spec.Ports {
+		if kept := byName[port.Name]; port.NodePort == 0 && !requested.Has(kept) {
+			service.Spec.Ports[i].NodePort = kept
+		}
+	}
+}
