@@ -37,6 +37,8 @@ type Survey struct {
 	Length int64
 	// Subvolumes indicates that it has btrfs subvolumes below its top, which a snapshot would omit.
 	Subvolumes bool
+	// SharesFiles indicates that one of its files has a hard link outside it.
+	SharesFiles bool
 	// Mounts are the mount points inside it, relative to its top. Their content is not part of it.
 	Mounts []string
 	// TooDeep matches [ErrTooDeep] if the tree cannot be copied for that reason. The survey then omits the files
@@ -48,6 +50,7 @@ type Survey struct {
 func Measure(ctx context.Context, tree Tree) (Survey, error) {
 	var s Survey
 	var top *entry
+	links := hardLinks{}
 	visit := func(e *entry) error {
 		if top == nil {
 			top = e
@@ -62,6 +65,7 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 		isDir := e.kind() == unix.S_IFDIR
 		s.Bytes += bytes
 		s.Add(bytes, isDir)
+		links.add(e)
 
 		// A subvolume has a device number of its own, but is no mount.
 		if isDir && e.stat.Mnt_id == top.stat.Mnt_id && e.inode().device != top.inode().device {
@@ -72,5 +76,6 @@ func Measure(ctx context.Context, tree Tree) (Survey, error) {
 	visitMount := func(path string) { s.Mounts = append(s.Mounts, path) }
 	skipTooDeep := func(err error) { s.TooDeep = err }
 	err := walker{visit: visit, visitMount: visitMount, skipTooDeep: skipTooDeep, inUse: true}.walk(ctx, tree)
+	s.SharesFiles = len(links) > 0
 	return s, err
 }

@@ -240,25 +240,35 @@ type firstName struct {
 	unseen uint32 // the number of names that the walk has not reached yet
 }
 
-// header is like entry.header, but describes every name of a file after the first as a hard link.
-func (l hardLinks) header(e *entry) (*tar.Header, error) {
-	h, err := e.header()
-	if err != nil || e.kind() == unix.S_IFDIR || e.stat.Nlink < 2 {
-		return h, err
+// add counts a name of a file. It returns the file's first name, unless this is the first.
+func (l hardLinks) add(e *entry) (firstPath string) {
+	if e.kind() == unix.S_IFDIR || e.stat.Nlink < 2 {
+		return ""
 	}
 	first := l[e.inode()]
 	if first == nil {
 		l[e.inode()] = &firstName{e.path, e.stat.Nlink - 1}
-		return h, nil
+		return ""
 	}
 
 	first.unseen--
 	if first.unseen == 0 {
 		delete(l, e.inode())
 	}
-	h.Typeflag = tar.TypeLink
-	h.Linkname = first.path
-	h.Size = 0
-	h.PAXRecords = nil
+	return first.path
+}
+
+// header is like entry.header, but describes every name of a file after the first as a hard link.
+func (l hardLinks) header(e *entry) (*tar.Header, error) {
+	h, err := e.header()
+	if err != nil {
+		return nil, err
+	}
+	if first := l.add(e); first != "" {
+		h.Typeflag = tar.TypeLink
+		h.Linkname = first
+		h.Size = 0
+		h.PAXRecords = nil
+	}
 	return h, nil
 }

@@ -42,6 +42,8 @@ type Target struct {
 	Need Usage
 	// Excluded lists the paths inside the volume that the new data does not cover. They are left unchanged.
 	Excluded []string
+	// Only, if not empty, lists the paths inside the volume that get new data. All else is left unchanged.
+	Only []string
 }
 
 // An Action is what a Plan does with a volume.

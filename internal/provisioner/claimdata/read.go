@@ -79,6 +79,7 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	v.Bytes = survey.Bytes
 	v.Usage = survey.Usage
 	v.Length = survey.Length
+	v.SharesFiles = survey.SharesFiles
 	v.hasSubvolumes = survey.Subvolumes
 	v.omittedPaths = tree.Foreign
 	v.Mount, v.Filesystem, err = s.Disks.DiskOf(s.diskDir(v, at))
@@ -91,6 +92,11 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 		v.Record = &at.record
 	case Path:
 		v.Created = dirpool.BirthTime(at.path)
+		top, err := treetar.ReadAttributes(at.path)
+		if err != nil {
+			return nil, err
+		}
+		v.Top = &top
 		// A full disk must not prevent a backup to another disk. The next mount or backup tries again.
 		_ = s.Disks.Accept(s.confine(v.Path))
 	default:

@@ -15,6 +15,9 @@ import (
 // directory. Its path takes the place of a claim's name.
 func HostDirectory(path string) *Volume { return &Volume{Claim: path, Kind: Path, Path: path} }
 
+// HostFile is [HostDirectory] for a single file.
+func HostFile(path string) *Volume { return &Volume{Claim: path, Kind: File, Path: path} }
+
 // Describe returns how messages name a claim or a [HostDirectory].
 func Describe(name string) string {
 	if filepath.IsAbs(name) {

@@ -33,6 +33,7 @@ type Kind string
 const (
 	Directory Kind = "directory" // a volume in a pool
 	Path      Kind = "path"      // any other directory of the host
+	File      Kind = "file"      // a single file of the host; a backup has it as a directory with that file
 	Disk      Kind = "disk"      // a filesystem on a device, or a mount point that the provisioner offers
 	Block     Kind = "block"     // a raw device
 )
@@ -58,6 +59,8 @@ type Volume struct {
 	Usage Usage `json:"usage,omitzero"`
 	// Length is [treetar.Survey.Length]. It is 0 for a raw device.
 	Length int64 `json:"-"`
+	// SharesFiles is [treetar.Survey.SharesFiles].
+	SharesFiles bool `json:"-"`
 	// Record is set only for a Directory.
 	Record *dirpool.Record `json:"record,omitempty"`
 	// Mount is the mount point of the volume's disk. It is empty if the node's root directory is below
@@ -74,8 +77,13 @@ type Volume struct {
 	Uncovered []string `json:"uncovered,omitzero"`
 
 	// Top has the attributes of the volume's top directory. Store and StoreLive set it, except for a
-	// raw device.
+	// raw device. Survey sets it for a Path and a File.
 	Top *treetar.Attributes `json:"top,omitempty"`
+
+	// Inner has the host directories whose files a backup stores in the tree of this host directory, because they
+	// share hard links with it. Relative is set for each of them, and is its path in that tree.
+	Inner    []*Volume `json:"inner,omitempty"`
+	Relative string    `json:"relative,omitempty"`
 
 	// pv and claim are nil for a volume that was read from the index of a backup.
 	pv    *corev1.PersistentVolume
