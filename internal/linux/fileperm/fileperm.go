@@ -87,6 +87,7 @@ func Set(path string, p Permissions) error {
 
 func setACL(path, xattr string, acl []byte) error {
 	if len(acl) == 0 {
+		_ = unix.Removexattr(path, xattr) // It fails unless the file has inherited an ACL from its directory.
 		return nil
 	}
 	err := unix.Setxattr(path, xattr, acl, 0)
