@@ -35,6 +35,7 @@
 //	nodeaccess    reaches a running or stopped node, and makes commands take turns
 //	freeze        freezes the pods of a claim, through the agent
 //	readers       restarts the pods that read replaced data
+//	inplace       restores the manifest directory, and spares the data in it
 //	rootswap      replaces the node's state atomically
 //	unfinished    records and reports the restores that must be repeated
 //	tempfile      temporary files that never fill the node's disk

@@ -99,8 +99,14 @@ func (n *node) storedData(ctx context.Context, in rules.Input) offsite.Data {
 			isOld[v.Path] = isOld[v.Path] || (len(app.History) > 0 && in.Now.Sub(app.History[0].Time) >= offsite.Day)
 		}
 	}
-	dirs := slices.DeleteFunc(usage.DataPaths(n.in.Root), func(dir string) bool { return !isOld[dir] })
-	return offsite.Data{Claims: in.Claims, Usage: in.Volumes, Directories: dirs, HasOwnData: hasOwnData}
+	listed := n.cfg.Backups.Paths
+	dirs := slices.DeleteFunc(usage.DataPaths(n.in.Root), func(dir string) bool { return !isOld[dir] || listed.Excludes(dir) })
+	claims := slices.DeleteFunc(slices.Clone(in.Claims), func(claim *corev1.PersistentVolumeClaim) bool {
+		return len(listed) > 0 && slices.ContainsFunc(volumes(), func(pv *corev1.PersistentVolume) bool {
+			return pv.Name == claim.Spec.VolumeName && listed.Excludes(localpv.Path(pv))
+		})
+	})
+	return offsite.Data{Claims: claims, Usage: in.Volumes, Directories: dirs, HasOwnData: hasOwnData}
 }
 
 // recordHostPaths saves the hostPath volumes of the owner's manifests, so that a backup of the stopped node has those
@@ -125,14 +131,13 @@ func (a *agent) recordHostPaths(ctx context.Context, step func(string)) {
 
 // scheduledBackupProblems returns the problems of the last backup, and the annotations that the next will ignore.
 func (n *node) scheduledBackupProblems(ctx context.Context, in rules.Input) []health.Problem {
-	hostPaths := n.cfg.Backups.HostPaths
 	usage, err := n.hostUsage(ctx, in)
-	problems := n.backups.Problems(in.Claims, offsite.Requests{Volumes: usage.Volumes, HostPaths: hostPaths})
+	problems := n.backups.Problems(in.Claims, offsite.Requests{Volumes: usage.Volumes, Settings: n.cfg.Backups})
 	if err != nil {
 		return append(problems, incompleteStatus(n.cfg.NodeName, "cannot check the backups of host directories: "+err.Error(),
 			"check the host's load and disk; the node's log may say more"))
 	}
-	return append(problems, usage.Warnings(hostPaths)...)
+	return append(problems, usage.Warnings(n.cfg.Backups)...)
 }
 
 // hostUsage returns what the node's pods, workloads and applications now say about paths of the host.

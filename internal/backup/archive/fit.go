@@ -86,6 +86,11 @@ func (i *Index) Omit(omitted ...claimdata.Omission) {
 	claims := sets.New[string]()
 	for _, o := range omitted {
 		claims.Insert(o.Claim)
+		if v := i.Volume(o.Claim); v != nil {
+			for _, inner := range v.Inner {
+				omitted = append(omitted, claimdata.Omission{Claim: inner.Claim, Reason: o.Reason, Missing: o.Missing})
+			}
+		}
 	}
 	*i = i.without(claims.Has)
 	i.Omitted = append(i.Omitted, omitted...)

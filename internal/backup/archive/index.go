@@ -92,6 +92,14 @@ type Index struct {
 	Permissions []Permission `json:"permissions,omitempty"`
 	// EmptyDirs are the directories that had no entry at all.
 	EmptyDirs []ExactName `json:"emptyDirs,omitempty"`
+
+	// The fields below are also absent from the backups of 0.12.0.
+
+	// Links are the symlinks in the manifest directory. Files has, under a link's name, what the node reads through it.
+	Links []Link `json:"links,omitempty"`
+	// Directories are the host directories that pods write, and that a pod's start would create for root. Their names
+	// are absolute paths.
+	Directories []Permission `json:"directories,omitempty"`
 }
 
 // A Part is the restic snapshot of a claim, a host directory or the images in a repository.
@@ -143,22 +151,26 @@ func (i Index) Follow(run catalog.Run) {
 	}
 }
 
-// Has reports whether the backup has the data of a claim or a host directory.
+// Has reports whether the backup has the data of a claim or of a path of the host.
 func (i Index) Has(name string) bool { return i.Volume(name) != nil || i.Part(name) != nil }
 
-// HostDirectories returns the host directories that the backup has.
-func (i Index) HostDirectories() (dirs []*claimdata.Volume) {
+// AllVolumes returns the claims and the paths of the host that the backup has, in the order in which it can be read.
+// A directory precedes those that are stored in its tree.
+func (i Index) AllVolumes() (all []*claimdata.Volume) {
 	for _, v := range i.Volumes {
-		if filepath.IsAbs(v.Claim) {
-			dirs = append(dirs, v)
-		}
+		all = append(append(all, v), v.Inner...)
 	}
 	for _, p := range i.Parts {
 		if p.IsHostPath() {
-			dirs = append(dirs, p.Volume)
+			all = append(all, p.Volume)
 		}
 	}
-	return dirs
+	return all
+}
+
+// HostDirectories returns the directories and single files of the host that the backup has.
+func (i Index) HostDirectories() []*claimdata.Volume {
+	return slices.DeleteFunc(i.AllVolumes(), func(v *claimdata.Volume) bool { return !filepath.IsAbs(v.Claim) })
 }
 
 // Enclosing returns the innermost host directory of the backup that has the files of a path, or "".
@@ -175,11 +187,16 @@ func (i Index) Enclosing(path string) (dir string) {
 	return dir
 }
 
-// Volume returns the volume of a claim, or nil.
+// Volume returns the volume that a backup file has of a claim or a path of the host, or nil.
 func (i Index) Volume(claim string) *claimdata.Volume {
 	for _, v := range i.Volumes {
 		if v.Claim == claim {
 			return v
+		}
+		for _, inner := range v.Inner {
+			if inner.Claim == claim {
+				return inner
+			}
 		}
 	}
 	return nil
@@ -211,8 +228,14 @@ func (n *ExactName) UnmarshalText(text []byte) error {
 // UsualDirMode is the mode of a directory below the manifest directory, unless it has a [Permission].
 const UsualDirMode = 0o755
 
-// A Permission describes a file or directory below the manifest directory that does not belong to root or has an ACL,
-// or a directory there with another mode than UsualDirMode.
+// A Link is a symlink in the manifest directory.
+type Link struct {
+	Name   ExactName `json:"name"`
+	Target ExactName `json:"target"`
+}
+
+// A Permission describes a file or a directory. [Index.Permissions] has the manifest directory itself, what is below
+// it and does not belong to root or has an ACL, and the directories there with another mode than UsualDirMode.
 type Permission struct {
 	Name ExactName `json:"name"`
 	fileperm.Permissions

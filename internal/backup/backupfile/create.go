@@ -155,7 +155,8 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 	}
 
 	b.Progress.Step("reading manifests, certificates and settings")
-	s, err := nodestate.Read(ctx, b.Node, b.Gate, store, nodestate.Options{UsedFiles: b.UsedFiles, HostUsage: b.HostUsage, Backups: backups})
+	hasBackup := offsite.BackedUpDirectories(b.Node, b.Settings.Backups.Repository).Has
+	s, err := nodestate.Read(ctx, b.Access, store, nodestate.Options{UsedFiles: b.UsedFiles, HasBackup: hasBackup, Backups: backups})
 	if err != nil {
 		return err
 	}
@@ -181,7 +182,7 @@ func (b *creation) run(ctx context.Context, store string) (err error) {
 		})
 	})
 	b.done.Omitted = s.Index.Missing()
-	b.volumes = s.Index.Volumes
+	b.volumes = s.Index.AllVolumes()
 	if err != nil || file == nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func compare(former archive.Index, next successor) (_ verdict, why string) {
 	otherStore := former.StoreUID != "" && former.StoreUID != next.StoreUID
 
 	var lacking, superseded []string
-	for _, old := range former.Volumes {
+	for _, old := range former.AllVolumes() {
 		switch compareClaim(former, next, old, otherStore) {
 		case writeBeside:
 			lacking = append(lacking, old.Claim)

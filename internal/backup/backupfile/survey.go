@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
-	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
@@ -18,10 +18,10 @@ import (
 // survey adds the selected volumes to the index, and names all other volumes as omitted. It returns the
 // volumes that are not selected and whose data cannot be read.
 func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *nodestate.State) (unreadable []string, _ error) {
-	for _, w := range s.Host.Warnings(b.Settings.Backups.HostPaths) {
+	for _, w := range s.Host.Warnings(b.Settings.Backups) {
 		b.Progress.Step(fmt.Sprintf("Warning: %s: %q: %s: %s", w.Object, w.Field, w.Message, w.Hint))
 	}
-	covered := b.CoverageOf(s.Objects, s.Host, offsite.BackedUpDirectories(b.Node, b.Settings.Backups.Repository).Has)
+	covered := s.Coverage
 	b.targets = covered.Targets
 	if err := b.checkSelection(s.Objects); err != nil {
 		return nil, err
@@ -30,6 +30,7 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 	b.Progress.Step("measuring the volumes")
 	session.SetObjects(s.Objects)
 	index := &s.Index
+	var included []coverage.Target
 	for _, t := range covered.Targets {
 		if !b.Claims.Has(t.Claim) {
 			index.Omitted = append(index.Omitted, notSelected(t.Claim))
@@ -41,8 +42,13 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 		omitted, isIncluded := b.surveyTarget(ctx, session, t)
 		index.Omitted = append(index.Omitted, omitted...)
 		if isIncluded {
+			t.Mode = wellknown.BackupConsistent // A file has no other mode.
+			included = append(included, t)
 			index.Volumes = append(index.Volumes, t.Volume)
 		}
+	}
+	for _, tree := range covered.Trees(included) {
+		join(ctx, session, index, tree)
 	}
 
 	for _, o := range covered.Omitted {
@@ -61,6 +67,16 @@ func (b *creation) survey(ctx context.Context, session *claimdata.Session, s *no
 	}
 	index.Omitted = append(index.Omitted, b.Gate.Unbound(ctx, s.Objects)...)
 	return unreadable, context.Cause(ctx)
+}
+
+// join makes the inner directories of a tree a part of the outer one.
+func join(ctx context.Context, session *claimdata.Session, index *archive.Index, tree coverage.Tree) {
+	tree.Join()
+	outer := tree.Outer.Volume
+	index.Volumes = slices.DeleteFunc(index.Volumes, func(v *claimdata.Volume) bool { return slices.Contains(outer.Inner, v) })
+	if _, err := session.Survey(ctx, outer); err != nil {
+		index.Omit(claimdata.Omission{Claim: outer.Claim, Reason: err.Error(), Missing: true})
+	}
 }
 
 // surveyTarget returns what the backup omits of a selected volume, and whether it has that volume. Naming a volume on
@@ -100,7 +116,7 @@ func (b *creation) checkSelection(objects claimdata.Objects) error {
 			continue
 		}
 		if filepath.IsAbs(name) {
-			return fmt.Errorf("--claim %s: it is neither a hostPath directory with data, nor in backups.hostPaths", name)
+			return fmt.Errorf("--claim %s: it is neither a hostPath volume with data, nor in backups.paths", name)
 		}
 		if _, err := objects.Find(name); err != nil {
 			return fmt.Errorf("--claim %s: %w", name, err)

@@ -1,28 +1,30 @@
 // Package coverage decides what a backup covers, and so what a restore replaces.
 //
 // A backup has all that the pods write, apart from what the operator has excluded. [Survey] turns the node's claims,
-// hostPath volumes, annotations and settings into the volumes that a backup reads, and the gaps that make it
-// incomplete (gaps.go). The backup records the result in its index and in the node's status. A restore and
-// "holdfast status" use those records. A restore also leaves unchanged what has been excluded since.
+// hostPath volumes, annotations and settings into the volumes that a backup reads (targets.go), and the gaps that make
+// it incomplete (gaps.go). Every kind of backup begins with that survey. The backup records the result in its index
+// and in the node's status. A restore and "holdfast status" use those records. A restore also leaves unchanged what
+// has been excluded since.
 //
-// All functions are pure, except that they ask a [Host] about files and mounts.
+// Each file belongs to the innermost target above it, and is stored once. trees.go joins nested targets that must be
+// stored together.
+//
+// All functions are pure, except that they ask a [Host] and [Places] about files and mounts.
 package coverage
 
 import (
 	"cmp"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
-	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -34,6 +36,8 @@ type Host interface {
 	MountPoint(path string) (point string, isDisk bool)
 	// IsOwn reports whether the node itself manages a directory, so that it is not the data of a pod that mounts it.
 	IsOwn(dir string) bool
+	// IsPool reports whether a directory is a pool of directory volumes.
+	IsPool(dir string) bool
 	// HasBackup reports whether an earlier backup has data of a directory.
 	HasBackup(dir string) bool
 }
@@ -41,39 +45,60 @@ type Host interface {
 // A Node is the input of Survey.
 type Node struct {
 	Objects claimdata.Objects
-	// Usage has the hostPath volumes of its pods, and HostPaths is its setting backups.hostPaths.
-	Usage     HostUsage
-	HostPaths []string
-	RootDir   string
-	Host      Host
+	// Usage has the hostPath volumes of its pods.
+	Usage    HostUsage
+	Settings nodeconfig.Backups
+	RootDir  string
+	Host     Host
+	Places   Places
 }
 
-// A Target is a claim or a host directory, with the operator's choices for its backups.
+// A Source says where the mode of a target comes from. It is zero for the default mode.
+type Source struct {
+	// Listed is the path in the setting backups.paths that covers the target.
+	Listed string `json:"listed,omitempty"`
+	// Request is the annotation, or the setting backups.hostPaths, if no listed path overrides it.
+	Request string `json:"request,omitempty"`
+}
+
+func (s Source) String() string {
+	if s.Listed != "" {
+		return "backups.paths: " + s.Listed
+	}
+	return s.Request
+}
+
+// A Target is a claim, or a directory or a file of the host, with the operator's choices for its backups.
 type Target struct {
 	*claimdata.Volume
-	// Mode is the value of Annotation, or the default.
-	Annotation, Mode string
+	Mode   string
+	Source Source
 	// Excluded lists the paths inside the volume that the operator has excluded.
 	Excluded []string
 	// Err is set if an annotation is invalid.
 	Err error
 
-	// user is set for a host directory about which the operator has made no choice. isNew is then set unless a
-	// backup has its files already.
-	user  *User
+	// annotated are the paths in Excluded that the annotation of a claim lists.
+	annotated []string
+	// real is the volume's path without symlinks.
+	real string
+	// isNew is set for a path of the host with the default mode, unless a backup has its files already.
 	isNew bool
 }
 
-// IsNew reports whether the target is a host directory about which the operator has made no choice, and of which no
+// IsNew reports whether the target is a path of the host about which the operator has made no choice, and of which no
 // backup has any data.
 func (t Target) IsNew() bool { return t.isNew }
+
+// IsChosen reports whether the operator has given the target a mode.
+func (t Target) IsChosen() bool { return t.Source != Source{} }
 
 // IsExcluded reports whether the operator has excluded the whole volume.
 func (t Target) IsExcluded() bool { return t.Mode == wellknown.BackupExclude }
 
 // Coverage is what a backup of a node covers.
 type Coverage struct {
-	// Targets has the claims, and then the host directories, both sorted.
+	// Targets has the claims, and then the paths of the host, both sorted.
 	Targets []Target
 	Gaps    []Gap
 	// Omitted has the data of the API's other claims and volumes. It is Missing for a claim that the operator
@@ -81,164 +106,80 @@ type Coverage struct {
 	Omitted []claimdata.Omission
 	// Needless has the paths of the hostPath volumes that have no data, such as /var/log or a socket.
 	Needless []string
+	Places   Places
 
-	host Host
+	host   Host
+	listed listedPaths
 }
 
-// modes are the valid modes of a target, the strictest first.
-var modes = []string{wellknown.BackupFrozen, wellknown.BackupConsistent, wellknown.BackupLive, wellknown.BackupExclude}
-
-// Survey returns what a backup covers: the claims, the directories that an annotation or the configuration names, and
-// all other directories in which pods store data.
+// Survey returns what a backup covers: the claims, the paths that an annotation or the configuration names, and all
+// other paths in which pods store data.
 func Survey(n Node) Coverage {
-	c := Coverage{host: n.Host}
+	c := Coverage{Places: n.Places, host: n.Host, listed: newListedPaths(n.Settings.Paths, n.Places)}
 	volumes, others := n.Objects.List()
 	c.Omitted = n.applyExclusions(others)
-	claims, chosen := n.claims(volumes), n.chosenDirectories()
-	directories := slices.Concat(chosen, n.otherDirectories(claims, chosen))
-	slices.SortFunc(directories, func(a, b Target) int { return cmp.Compare(a.Path, b.Path) })
 
-	targets := slices.Concat(claims, directories)
-	for i, t := range targets {
-		if !slices.Contains(modes, t.Mode) {
-			targets[i].Err = fmt.Errorf("its annotation %s has the value %.100q: want one of %s", t.Annotation, t.Mode, strings.Join(modes, ", "))
-		}
-		if t.user != nil {
-			// The choices for the volumes inside it stay in effect, and do not count for its size.
-			targets[i].Excluded = pathsInside(t.Path, targets)
-		}
-		t.Omit(targets[i].Excluded)
+	claims := c.listed.apply(n.claims(volumes))
+	paths := n.requestedPaths()
+	paths = append(paths, n.writtenPaths(claims, paths)...)
+	paths = append(paths, n.listedPaths(slices.Concat(claims, paths))...)
+	paths = c.listed.apply(paths)
+	slices.SortFunc(paths, func(a, b Target) int { return cmp.Compare(a.Path, b.Path) })
+
+	c.Targets = slices.Concat(claims, paths)
+	places := make([][]string, len(c.Targets))
+	for i, t := range c.Targets {
+		places[i] = n.Places.All(t.Path)
 	}
-	c.Targets = targets
-	c.Gaps, c.Needless = n.gaps(targets)
+	modes := nodeconfig.BackupModes()
+	for i := range c.Targets {
+		t := &c.Targets[i]
+		if !slices.Contains(modes, t.Mode) {
+			t.Err = fmt.Errorf("its annotation %s has the value %.100q: want one of %s", t.Source.Request, t.Mode, strings.Join(modes, ", "))
+		}
+		t.Omit(t.separate(c.Targets, places))
+	}
+	c.Gaps, c.Needless = n.gaps(c.Targets)
 	return c
 }
 
-// pathsInside returns the paths of the targets below dir, relative to dir.
-func pathsInside(dir string, targets []Target) (paths []string) {
-	for _, t := range targets {
-		if relative, ok := fspath.Rel(t.Path, dir); ok && relative != "." && t.Kind != claimdata.Directory {
-			paths = append(paths, relative)
+// Excludes reports whether the setting backups.paths excludes a path.
+func (c Coverage) Excludes(path string) bool { return c.listed.modes.Excludes(c.Places.Real(path)) }
+
+// separate returns the paths inside a target that its backup omits: those that are excluded, which it adds to
+// t.Excluded, and those of the targets that have backups of their own. places has all real paths of each target.
+func (t *Target) separate(all []Target, places [][]string) []string {
+	excluded, omitted := sets.New(t.Excluded...), sets.New(t.Excluded...)
+	for i, inner := range all {
+		// A claim is one volume, unless the configuration divides it. Pools are omitted anyway.
+		if inner.Kind == claimdata.Directory || (IsClaim(t.Claim) && (IsClaim(inner.Claim) || inner.Source.Listed == "")) {
+			continue
+		}
+		for _, place := range places[i] {
+			relative, isInside := fspath.Rel(place, t.real)
+			switch {
+			case !isInside || relative == ".":
+			case !inner.IsExcluded():
+				omitted.Insert(relative)
+			case inner.Source.Listed != "" || !t.IsChosen():
+				// A pod's exclusion speaks only for that pod, so it takes nothing from another pod's request.
+				omitted.Insert(relative)
+				excluded.Insert(relative)
+			}
 		}
 	}
-	return paths
+	t.Excluded = sets.List(excluded)
+	return sets.List(omitted)
 }
 
 // applyExclusions accepts the omissions of the claims that the operator has excluded.
 func (n Node) applyExclusions(omitted []claimdata.Omission) []claimdata.Omission {
 	for i, o := range omitted {
 		if o.Missing && n.Objects.Claim(o.Claim).Annotations[wellknown.Backup] == wellknown.BackupExclude {
-			omitted[i] = excludedBy(o.Claim, wellknown.Backup)
+			omitted[i] = excludedBy(o.Claim, Source{Request: wellknown.Backup})
 		}
 	}
 	return omitted
-}
-
-func (n Node) claims(volumes []*claimdata.Volume) (targets []Target) {
-	for _, v := range volumes {
-		annotations := n.Objects.Claim(v.Claim).Annotations
-		t := Target{Volume: v, Annotation: wellknown.Backup, Mode: cmp.Or(annotations[wellknown.Backup], wellknown.BackupConsistent)}
-		t.Excluded, t.Err = ParseExcludePaths(annotations[wellknown.BackupExcludePaths])
-		if len(t.Excluded) > 0 && v.Kind == claimdata.Block {
-			t.Err = fmt.Errorf("a raw device has no paths: remove its annotation %s", wellknown.BackupExcludePaths)
-		}
-		targets = append(targets, t)
-	}
-	return targets
-}
-
-// chosenDirectories returns the directories that an annotation or the configuration includes or excludes.
-func (n Node) chosenDirectories() (targets []Target) {
-	requests := map[string][]hostvolume.Volume{}
-	for _, dir := range n.HostPaths {
-		mode := wellknown.BackupLive
-		if n.hasFileVolume(dir) { // It may be a database, and is no target of its own.
-			mode = wellknown.BackupConsistent
-		}
-		requests[dir] = []hostvolume.Volume{{Path: dir, Mode: mode}}
-	}
-	for _, v := range n.Usage.Volumes {
-		if v.Mode != "" && !v.IsNFS() && (v.Mode == wellknown.BackupExclude || !n.isFile(v.Path)) {
-			requests[v.Path] = append(requests[v.Path], v)
-		}
-	}
-	for _, dir := range slices.Sorted(maps.Keys(requests)) {
-		targets = append(targets, merge(requests[dir]))
-	}
-	return targets
-}
-
-// otherDirectories returns the directories with data for which the operator has made no choice. Each is a target of its
-// own even inside a chosen directory, because it may have a database, and the outer directory may be read without a freeze.
-func (n Node) otherDirectories(claims, chosen []Target) (targets []Target) {
-	seen := sets.New[string]()
-	for _, t := range chosen {
-		seen.Insert(t.Path)
-	}
-	for _, v := range n.Usage.Volumes {
-		if seen.Has(v.Path) || v.IsNFS() || !n.needsBackup(v.Path) || n.accountsFor(claims, v.Path) {
-			continue
-		}
-		seen.Insert(v.Path)
-		// A directory that is gone still needs its last backup. One that never existed has no data yet.
-		mode, exists := n.Host.FileType(v.Path)
-		hasBackup := n.Host.HasBackup(v.Path)
-		if mode.IsDir() || (!exists && hasBackup) {
-			user := n.Usage.userOf(v)
-			targets = append(targets, Target{
-				Volume: claimdata.HostDirectory(v.Path), Annotation: user.annotation(), Mode: wellknown.BackupConsistent,
-				user: &user, isNew: !hasBackup && !n.accountsFor(chosen, v.Path),
-			})
-		}
-	}
-	return targets
-}
-
-// needsBackup reports whether a path may have the data of a pod.
-func (n Node) needsBackup(path string) bool {
-	return pathclass.OnNode(path, n.RootDir).NeedsBackup() && !n.Host.IsOwn(path)
-}
-
-// hasFileVolume reports whether a pod has a single file in a directory as a volume that needs a backup.
-func (n Node) hasFileVolume(dir string) bool {
-	return slices.ContainsFunc(n.Usage.Volumes, func(v hostvolume.Volume) bool {
-		return v.Mode != wellknown.BackupExclude && !v.IsNFS() && fspath.Within(v.Path, dir) && n.isFile(v.Path)
-	})
-}
-
-func (n Node) isFile(path string) bool {
-	mode, exists := n.Host.FileType(path)
-	return exists && mode.IsRegular()
-}
-
-// merge combines the requests for one directory, so that no pod's choice reduces the backup of another pod. The
-// strictest mode applies, and a path is excluded only if every request for a backup excludes it.
-func merge(requests []hostvolume.Volume) Target {
-	strictest := slices.MinFunc(requests, func(a, b hostvolume.Volume) int { return cmp.Compare(rank(a.Mode), rank(b.Mode)) })
-	excluded := sets.New(strictest.ExcludedPaths()...)
-	for _, r := range requests {
-		if r.Mode != wellknown.BackupExclude {
-			excluded = excluded.Intersection(sets.New(r.ExcludedPaths()...))
-		}
-	}
-	return Target{
-		Volume:     claimdata.HostDirectory(strictest.Path),
-		Annotation: wellknown.BackupVolumePrefix + strictest.Name,
-		Mode:       strictest.Mode,
-		Excluded:   sets.List(excluded),
-	}
-}
-
-// rank orders modes by precedence. An invalid mode fails the backup of its directory, so it yields to each mode that
-// reads the directory. It precedes an exclusion, so that the failure is reported.
-func rank(mode string) int {
-	if mode == wellknown.BackupExclude {
-		return len(modes) + 1
-	}
-	if i := slices.Index(modes, mode); i >= 0 {
-		return i
-	}
-	return len(modes)
 }
 
 // accountsFor reports whether one of the targets decides about a path. A backup of a target stops at other mounts. An

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -37,7 +38,7 @@ func TestModeOfHostDirectory(t *testing.T) {
 			paths = append(paths, hostvolume.Volume{Path: "/srv", Mode: mode})
 		}
 		var got []string
-		for _, target := range Survey(Node{Usage: HostUsage{Volumes: paths}, HostPaths: test.configured, Host: fakeHost{}}).Targets {
+		for _, target := range Survey(Node{Usage: HostUsage{Volumes: paths}, Settings: nodeconfig.Backups{HostPaths: test.configured}, Host: fakeHost{}}).Targets {
 			got = append(got, target.Mode)
 		}
 		if !slices.Equal(got, strings.Fields(test.want)) {
@@ -78,6 +79,8 @@ func (fakeHost) FileType(path string) (fs.FileMode, bool) {
 }
 
 func (fakeHost) IsOwn(dir string) bool { return dir == "/manifests" }
+
+func (fakeHost) IsPool(string) bool { return false }
 
 func (fakeHost) HasBackup(dir string) bool { return strings.HasSuffix(dir, "saved") }
 
@@ -130,15 +133,15 @@ func TestSurvey(t *testing.T) {
 		"two writers":                {pod: "/a", other: "/a", want: "/a=consistent[]"},
 		"one of them excludes it":    {pod: "/a", other: "/a=exclude"},
 		"deleted since its backup":   {pod: "/absent-saved", want: "/absent-saved=consistent[]"},
-		"inside a live directory":    {pod: "/a=live /a/c.db=live", other: "/a/db", want: "/a=live[] /a/db=consistent[]"},
+		"inside a live directory":    {pod: "/a=live /a/c.db=live", other: "/a/db", want: "/a=live[c.db,db] /a/c.db=live[] /a/db=consistent[]"},
 		"excluded inside":            {pod: "/a=live /a/b=exclude:ro", want: "/a=live[b]"},
 		"excluded by another pod":    {pod: "/a=live", other: "/a/b=exclude", want: "/a=live[]"},
 		"excluded by one of two":     {pod: "/a=live /a/b=exclude", other: "/a=live", want: "/a=live[]"},
 		"a file manager":             {pod: "/a", other: "/a/films=exclude /a/db", want: "/a=consistent[db,films] /a/db=consistent[]"},
 		"inside an exclusion":        {pod: "/a=exclude", other: "/a/b", want: "/a/b=consistent[]"},
-		"single files":               {pod: "/a.db /b.db=consistent /c.db=exclude /d /d/e.db", want: "/d=consistent[] /a.db:file /b.db:file"},
+		"single files":               {pod: "/a.db /b.db=consistent /c.db=exclude /d /d/e.db", want: "/a.db=consistent[] /b.db=consistent[] /d=consistent[e.db] /d/e.db=consistent[]"},
 		"a disk inside":              {pod: "/srv=live", want: "/srv=live[] /srv/disk:disk"},
-		"a disk that a pod mounts":   {pod: "/srv=live /srv/disk", want: "/srv=live[] /srv/disk=consistent[]"},
+		"a disk that a pod mounts":   {pod: "/srv=live /srv/disk", want: "/srv=live[disk] /srv/disk=consistent[]"},
 		"a disk that is excluded":    {pod: "/srv=live /srv/disk=exclude", want: "/srv=live[disk]"},
 		"a disk inside, unannotated": {pod: "/srv", want: "/srv=consistent[] /srv/disk:disk"},
 	} {

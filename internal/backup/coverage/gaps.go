@@ -2,7 +2,6 @@ package coverage
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -13,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
-// MaxUnaskedBytes is the size up to which a new host directory is backed up without a choice of the operator.
+// MaxUnaskedBytes is the size up to which a directory is backed up without a choice of the operator, or a warning.
 const MaxUnaskedBytes = 10 << 30
 
 // A GapKind says why a backup omits a path.
@@ -23,8 +22,8 @@ type GapKind string
 const (
 	// Large is a new host directory that exceeds MaxUnaskedBytes.
 	Large GapKind = "large"
-	// File is a hostPath volume that is a single file.
-	File GapKind = "file"
+	// Library is a directory without manifests in the manifest directory that exceeds MaxUnaskedBytes.
+	Library GapKind = "library"
 	// Disk is a filesystem that is mounted inside a target.
 	Disk GapKind = "disk"
 	// NFS is an export that a pod mounts without a claim.
@@ -59,31 +58,40 @@ func (t Target) SizeGap() (Gap, bool) {
 	if !t.isNew || t.Length <= MaxUnaskedBytes {
 		return Gap{}, false
 	}
-	return Gap{
-		Path: t.Path, Kind: Large,
-		Reason: fmt.Sprintf("it has %sB, and a directory of more than %sB is backed up only if you choose that", units.Size(t.Length), units.Size(int64(MaxUnaskedBytes))),
-		Hint: shellword.Remedyf("give %[1]s the annotation %[2]s: live to back it up while its pods run, or %[2]s: exclude if it needs no backup; "+
-			"for a database, use %[2]s: consistent", t.user.template(), t.Annotation),
-	}, true
+	return SizeGap(t.Path, Large, t.Length), true
 }
 
-// ExclusionHint returns how to exclude a host directory about which the operator has made no choice, and otherwise "".
+// SizeGap returns the gap for a path that has at least some bytes, which exceed MaxUnaskedBytes.
+func SizeGap(path string, kind GapKind, bytes int64) Gap {
+	return Gap{
+		Path: path, Kind: kind, Hint: ChoiceHint(path),
+		Reason: fmt.Sprintf("it has %sB, and a directory of more than %sB is backed up only if you choose that", units.Size(bytes), units.Size(int64(MaxUnaskedBytes))),
+	}
+}
+
+// ChoiceHint says how to choose the mode of a path of the host.
+func ChoiceHint(path string) shellword.Remedy {
+	return shellword.Remedyf("give %s a mode in backups.paths of the node's configuration: "+
+		"live to back it up while its pods run, consistent for a database, or exclude if it needs no backup", path)
+}
+
+// IsLarge reports whether a surveyed target with the default mode exceeds MaxUnaskedBytes.
+func (t Target) IsLarge() bool { return !t.IsChosen() && t.Length > MaxUnaskedBytes }
+
+// ExclusionHint returns how to exclude a path of the host about which the operator has made no choice, and otherwise "".
 func (t Target) ExclusionHint() shellword.Remedy {
-	if t.user == nil {
+	if t.IsChosen() || IsClaim(t.Claim) {
 		return ""
 	}
-	return t.user.exclusionHint()
+	return shellword.Remedyf("if it needs no backup, give %s the mode exclude in backups.paths of the node's configuration", t.Path)
 }
 
 // gaps returns the volumes that a backup of the targets neither reads nor excludes, and the paths that need no backup.
 func (n Node) gaps(targets []Target) (gaps []Gap, needless []string) {
-	seen, annotated := sets.New[string](), sets.New[string]()
+	seen := sets.New[string]()
 	for _, v := range n.Usage.Volumes {
-		switch {
-		case v.Mode == wellknown.BackupExclude:
+		if v.Mode == wellknown.BackupExclude {
 			seen.Insert(v.Path)
-		case v.Mode != "":
-			annotated.Insert(v.Path)
 		}
 	}
 	for _, v := range n.Usage.Volumes {
@@ -91,18 +99,14 @@ func (n Node) gaps(targets []Target) (gaps []Gap, needless []string) {
 			continue
 		}
 		seen.Insert(v.Path)
-		exclude := n.Usage.userOf(v).exclusionHint()
-		switch {
-		case v.IsNFS():
-			gaps = append(gaps, Gap{Path: v.Path, Kind: NFS, Reason: "a pod writes to this NFS export, and backups read only the host's directories", Hint: exclude})
-		case (annotated.Has(v.Path) || n.needsBackup(v.Path)) && n.isFile(v.Path):
-			gaps = append(gaps, Gap{
-				Path: v.Path, Kind: File, Reason: "this hostPath volume is a single file, and backups include only directories",
-				Hint: "mount it with readOnly, if the pod only reads it; otherwise mount its directory instead, which a database also needs for its journal; or, " + exclude,
-			})
-		default:
+		if !v.IsNFS() {
 			needless = append(needless, v.Path)
+			continue
 		}
+		gaps = append(gaps, Gap{
+			Path: v.Path, Kind: NFS, Reason: "a pod writes to this NFS export, and backups read only the host's directories",
+			Hint: n.Usage.userOf(v).exclusionHint(),
+		})
 	}
 	return gaps, needless
 }
@@ -114,7 +118,7 @@ func (c Coverage) DiskGaps(omitted []claimdata.Omission) (gaps []Gap) {
 		seen.Insert(gap.Path)
 	}
 	for _, o := range omitted {
-		isDecided := func(t Target) bool { return filepath.Clean(t.Path) == o.Path || t.excludes(o.Path) }
+		isDecided := func(t Target) bool { return t.real == o.Path || t.excludes(o.Path) }
 		if !o.IsMount || seen.Has(o.Path) || slices.ContainsFunc(c.Targets, isDecided) {
 			continue
 		}
@@ -122,8 +126,7 @@ func (c Coverage) DiskGaps(omitted []claimdata.Omission) (gaps []Gap) {
 		if _, isDisk := c.host.MountPoint(o.Path); isDisk {
 			gaps = append(gaps, Gap{
 				Path: o.Path, Kind: Disk, Reason: "this filesystem is mounted inside a volume, and a backup of that volume does not enter it",
-				Hint: "add its path to backups.hostPaths; or, if it needs no backup, add it to the pod as a hostPath volume with the annotation " +
-					wellknown.BackupVolumePrefix + "VOLUME: exclude, or list it in its claim's annotation " + wellknown.BackupExcludePaths,
+				Hint: ChoiceHint(o.Path),
 			})
 		}
 	}

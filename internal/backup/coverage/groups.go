@@ -14,7 +14,7 @@ func Groups(volumes []*claimdata.Volume, related [][]string) (groups [][]*claimd
 	for _, names := range related {
 		var joined []*claimdata.Volume
 		groups = slices.DeleteFunc(groups, func(group []*claimdata.Volume) bool {
-			if !slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return slices.Contains(names, v.Claim) }) {
+			if !slices.ContainsFunc(group, func(v *claimdata.Volume) bool { return isNamed(v, names) }) {
 				return false
 			}
 			joined = append(joined, group...)
@@ -25,4 +25,9 @@ func Groups(volumes []*claimdata.Volume, related [][]string) (groups [][]*claimd
 		}
 	}
 	return groups
+}
+
+// isNamed reports whether names has a volume, or a directory of its tree.
+func isNamed(v *claimdata.Volume, names []string) bool {
+	return slices.Contains(names, v.Claim) || slices.ContainsFunc(v.Inner, func(inner *claimdata.Volume) bool { return isNamed(inner, names) })
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 )
 
 // HostUsage is what a node's pods and workloads say about the paths of the host.
@@ -70,7 +71,7 @@ func (u HostUsage) userOf(v hostvolume.Volume) User {
 	return cmp.Or(u.Users[v.Path], User{Volume: v.Name})
 }
 
-// DataPaths returns the sorted paths that may have the data of pods, and that no pod excludes. It reads no file.
+// DataPaths returns the sorted paths that may have the data of pods, and that no annotation excludes. It reads no file.
 func (u HostUsage) DataPaths(rootDir string) []string {
 	data, excluded := sets.New[string](), sets.New[string]()
 	for _, v := range u.Volumes {
@@ -125,10 +126,10 @@ func (u *HostUsage) Add(policy *podsecurity.Policy, object health.Object, templa
 	return paths
 }
 
-// Unmet returns the ignored volumes for which no other annotation, nor the setting backups.hostPaths, has the same
-// effect. It returns each path once for each namespace, and prefers a workload to its pods.
-func (u HostUsage) Unmet(hostPaths []string) (unmet []IgnoredVolume) {
-	requested, annotated := u.requested(hostPaths), sets.New[string]()
+// Unmet returns the ignored volumes for which no other annotation has the same effect, and about which the settings
+// say nothing. It returns each path once for each namespace, and prefers a workload to its pods.
+func (u HostUsage) Unmet(settings nodeconfig.Backups) (unmet []IgnoredVolume) {
+	requested, annotated := u.requested(settings.HostPaths), sets.New[string]()
 	for _, v := range u.Volumes {
 		if v.Mode != "" {
 			annotated.Insert(v.Path)
@@ -139,7 +140,8 @@ func (u HostUsage) Unmet(hostPaths []string) (unmet []IgnoredVolume) {
 	for _, ofPods := range []bool{false, true} {
 		for _, v := range u.Ignored {
 			key := [2]string{v.Object.Namespace, v.Path}
-			isMet := requested.Has(v.Path) || (v.Mode == wellknown.BackupExclude && annotated.Has(v.Path))
+			listed, _ := settings.Paths.Of(v.Path)
+			isMet := listed != "" || requested.Has(v.Path) || (v.Mode == wellknown.BackupExclude && annotated.Has(v.Path))
 			if (v.Object.Kind == "Pod") == ofPods && !isMet && !seen.Has(key) {
 				seen.Insert(key)
 				unmet = append(unmet, v)
@@ -153,32 +155,32 @@ func (u HostUsage) Unmet(hostPaths []string) (unmet []IgnoredVolume) {
 func (u HostUsage) requested(hostPaths []string) sets.Set[string] {
 	paths := sets.New(hostPaths...)
 	for _, v := range u.Volumes {
-		if v.Mode != wellknown.BackupExclude && slices.Contains(modes, v.Mode) && !v.IsNFS() {
+		if v.Mode != wellknown.BackupExclude && slices.Contains(nodeconfig.BackupModes(), v.Mode) && !v.IsNFS() {
 			paths.Insert(v.Path)
 		}
 	}
 	return paths
 }
 
-// Warnings reports the annotations that have no effect. hostPaths is the setting backups.hostPaths.
-func (u HostUsage) Warnings(hostPaths []string) (warnings []health.Problem) {
+// Warnings reports the annotations that have no effect.
+func (u HostUsage) Warnings(settings nodeconfig.Backups) (warnings []health.Problem) {
 	warn := func(object health.Object, path, message string, hint shellword.Remedy) {
 		warnings = append(warnings, health.Problem{
 			Code: health.HostPathNotBackedUp, Severity: health.Warning, Object: object, Field: path, Message: message, Hint: hint,
 		})
 	}
 	host := health.Object{Kind: "Host"}
-	for _, v := range u.Unmet(hostPaths) {
+	for _, v := range u.Unmet(settings) {
 		if v.Object == (health.Object{}) {
 			warn(host, v.Path, v.cause(), "back up while the node runs")
 			continue
 		}
 		warn(v.Object, v.Path, v.cause(), "anyone who can edit that namespace may have written the annotation; if it is yours, "+
-			"put the workload into the node's manifests, or add the directory to backups.hostPaths; otherwise remove the annotation")
+			"put the workload into the node's manifests, or give the directory a mode in backups.paths; otherwise remove the annotation")
 	}
 
 	// Without a valid request, the backup of the directory fails, which is reported as an error.
-	requested := u.requested(hostPaths)
+	requested, modes := u.requested(settings.HostPaths), nodeconfig.BackupModes()
 	for _, v := range u.Volumes {
 		if v.Mode != "" && !slices.Contains(modes, v.Mode) && requested.Has(v.Path) {
 			requested.Delete(v.Path)

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/podsecurity"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -33,7 +34,7 @@ func TestWarningsOfAnnotations(t *testing.T) {
 				IgnoredVolume{v, health.Pod("web", "d-1")}, IgnoredVolume{v, health.Object{Kind: "Deployment", Namespace: "web", Name: "d"}})
 		}
 		var got []string
-		for _, w := range usage.Warnings(test.hostPaths) {
+		for _, w := range usage.Warnings(nodeconfig.Backups{HostPaths: test.hostPaths}) {
 			got = append(got, w.Object.String())
 		}
 		if !slices.Equal(got, test.want) {

@@ -2,6 +2,7 @@ package coverage
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -13,25 +14,28 @@ import (
 // excludedSuffix ends the reason of an omission that the operator has chosen, in the backups of all releases.
 const excludedSuffix = " excludes it"
 
-func excludedBy(name, annotation string) claimdata.Omission {
-	return claimdata.Omission{Claim: name, Reason: "its annotation " + annotation + excludedSuffix}
+func excludedBy(name string, source Source) claimdata.Omission {
+	if source.Listed != "" {
+		return claimdata.Omission{Claim: name, Reason: "backups.paths" + excludedSuffix}
+	}
+	return claimdata.Omission{Claim: name, Reason: "its annotation " + source.Request + excludedSuffix}
 }
 
 // Omissions returns what the operator has excluded of a target, for the index of a backup.
 func (t Target) Omissions() (omitted []claimdata.Omission) {
 	if t.IsExcluded() {
-		return []claimdata.Omission{excludedBy(t.Claim, t.Annotation)}
+		return []claimdata.Omission{excludedBy(t.Claim, t.Source)}
 	}
 	if filepath.IsAbs(t.Claim) {
 		return nil // Each path that is excluded of a host directory is a target itself.
 	}
-	for _, relative := range t.Excluded {
+	for _, relative := range t.annotated {
 		omitted = append(omitted, claimdata.Omission{Claim: t.Claim, Path: relative, Reason: "the annotation " + wellknown.BackupExcludePaths + excludedSuffix})
 	}
 	return omitted
 }
 
-// IsExcludedDirectory reports whether an omission is a whole host directory that a pod excludes. The backup of a
+// IsExcludedDirectory reports whether an omission is a whole host directory that is excluded. The backup of a
 // directory above it may still have its files: [Uncovered] decides that.
 func IsExcludedDirectory(o claimdata.Omission) bool {
 	return filepath.IsAbs(o.Claim) && o.Path == "" && strings.HasSuffix(o.Reason, excludedSuffix)
@@ -51,12 +55,21 @@ func Uncovered(v *claimdata.Volume, omitted []claimdata.Omission) []string {
 }
 
 // Protect adds the paths that are excluded now to those that a restore leaves unchanged. No backup has their
-// present data, even if they were not yet excluded at the time of the restored backup.
+// present data, even if they were not yet excluded at the time of the restored backup. A directory with the default
+// mode also leaves the volumes that are inside it now, unless the backup has them in its tree.
 func (c Coverage) Protect(target claimdata.Target) claimdata.Target {
 	for _, t := range c.Targets {
-		if t.Claim == target.Volume.Claim {
-			target.Excluded = sets.List(sets.New(target.Excluded...).Insert(t.Excluded...))
+		if t.Claim != target.Volume.Claim {
+			continue
 		}
+		protected := sets.New(target.Excluded...).Insert(t.Excluded...)
+		for _, relative := range t.Uncovered {
+			isInTree := slices.ContainsFunc(target.Volume.Inner, func(inner *claimdata.Volume) bool { return inner.Relative == relative })
+			if !t.IsChosen() && !isInTree {
+				protected.Insert(relative)
+			}
+		}
+		target.Excluded = sets.List(protected)
 	}
 	return target
 }

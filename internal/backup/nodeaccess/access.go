@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
-	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
@@ -160,7 +159,7 @@ func (a Access) copyStore(ctx context.Context, w io.Writer) error {
 // Objects returns the node's claims and PersistentVolumes.
 func (a Access) Objects(ctx context.Context) (claimdata.Objects, error) {
 	store, err := a.Contents(ctx)
-	return nodestate.ObjectsOf(store), err
+	return ObjectsOf(store), err
 }
 
 // Contents summarizes the node's store.
@@ -170,7 +169,7 @@ func (a Access) Contents(ctx context.Context) (store storefile.Contents, _ error
 		dir = a.Node.Run() // The run directory is in memory, so data can be exported from a full disk.
 	}
 	err := a.WithStoreCopy(ctx, dir, tempfile.Reserve{}, func(path string) (err error) {
-		store, err = nodestate.ReadStore(path, a.Settings.Security.PodSecurity)
+		store, err = ReadStore(path, a.Settings.Security.PodSecurity)
 		return err
 	})
 	return store, err

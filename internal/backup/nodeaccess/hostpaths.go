@@ -166,11 +166,12 @@ func hasPath(volumes []hostvolume.Volume, path string) bool {
 // CoverageOf returns what a backup of the node covers. hasBackup reports whether an earlier backup has a host directory.
 func (a Access) CoverageOf(objects claimdata.Objects, usage coverage.HostUsage, hasBackup func(dir string) bool) coverage.Coverage {
 	return coverage.Survey(coverage.Node{
-		Objects:   objects,
-		Usage:     usage,
-		HostPaths: a.Settings.Backups.HostPaths,
-		RootDir:   a.Node.Root,
-		Host:      host{Host: a.Gate.Host(), access: a, hasBackup: hasBackup},
+		Objects:  objects,
+		Usage:    usage,
+		Settings: a.Settings.Backups,
+		RootDir:  a.Node.Root,
+		Host:     host{Host: a.Gate.Host(), access: a, hasBackup: hasBackup},
+		Places:   coverage.NewPlaces(a.Gate.Host().Mounts(), slices.Concat(usage.Writable, objects.WritablePaths())),
 	})
 }
 
@@ -189,5 +190,7 @@ type host struct {
 }
 
 func (h host) IsOwn(dir string) bool { return h.access.IsOwnDirectory(dir) }
+
+func (h host) IsPool(dir string) bool { return h.access.Gate.IsPool(dir) }
 
 func (h host) HasBackup(dir string) bool { return h.hasBackup != nil && h.hasBackup(dir) }

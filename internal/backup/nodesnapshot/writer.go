@@ -170,9 +170,12 @@ func (s *Writer) Write(ctx context.Context, sequence int, lastDigest string) (er
 		return err
 	}
 
-	node := nodeaccess.Access{Node: in, Running: true}
-	options := nodestate.Options{UsedFiles: s.cfg.UsedFiles, HostUsage: node.HostUsage, OmitGit: true}
-	state, err := nodestate.Read(ctx, in, gate, store.Name(), options)
+	settings, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	node := nodeaccess.Access{Node: in, Running: true, Settings: settings, Gate: gate}
+	state, err := nodestate.Read(ctx, node, store.Name(), nodestate.Options{UsedFiles: s.cfg.UsedFiles, OmitGit: true})
 	if err != nil {
 		return err
 	}

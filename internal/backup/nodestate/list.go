@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
@@ -22,24 +24,69 @@ import (
 
 // A lister adds the files of directories to a State. It follows symlinks, as the directories' consumers do.
 //
-// Owners who come from Compose keep data next to their manifests. So of a pod's volume, which has backups of its own,
-// and of the target of a symlink, which may have a whole library, only the files that the node uses are listed.
+// Owners who come from Compose keep data next to their manifests. Of such data, only the files that the node uses are
+// listed: in a volume, which has backups of its own, in an excluded directory, and behind a symlink, which may lead to
+// a whole library. A lister that misses a volume only makes the backup larger.
 type lister struct {
 	*State
 	Options
 
-	// volumes are the real paths of the directories that pods can write.
-	volumes []string
+	// volumes are the real paths of the directories that are volumes, and excluded are those of all that is excluded.
+	volumes, excluded sets.Set[string]
+	// volumeLinks are the symlinks through which pods reach their volumes.
+	volumeLinks sets.Set[string]
 	// used returns the entries that the node uses or passes through, by their paths in real directories.
 	used func() (sets.Set[string], error)
 }
 
-func newLister(s *State, options Options, manifests string) (lister, error) {
-	volumes, err := ResolveVolumes(s.Host.Writable)
-	if err != nil {
-		return lister{}, err
+// addNodeFiles lists the files of one of the node's own directories, with the prefix name.
+func (s *State) addNodeFiles(dir, name string, options Options) error {
+	l := lister{State: s, Options: options, used: func() (sets.Set[string], error) { return nil, nil }}
+	return l.addTree(place{name: name, path: fspath.Real(dir)})
+}
+
+// addManifests lists the files of the manifest directory, with the prefix name.
+func (s *State) addManifests(dir, name string, options Options) error {
+	l := newLister(s, options, dir)
+	top := place{name: name, path: fspath.Real(dir), onlyUsed: s.Coverage.Excludes(dir)}
+	if info, err := os.Stat(top.path); err == nil {
+		if err := l.addPermission(top, info); err != nil {
+			return err
+		}
 	}
-	used := sync.OnceValues(func() (sets.Set[string], error) {
+
+	// A library is known only by its size, so a second listing omits those that the first has found.
+	before := *s
+	if err := l.addTree(top); err != nil {
+		return err
+	}
+	libraries, err := l.libraries(s.Files[len(before.Files):], top.path)
+	if err != nil || len(libraries) == 0 {
+		return err
+	}
+	*s = before
+	for _, path := range slices.Sorted(maps.Keys(libraries)) {
+		l.excluded.Insert(path)
+		s.Coverage.Gaps = append(s.Coverage.Gaps, coverage.SizeGap(path, coverage.Library, libraries[path]))
+	}
+	return l.addTree(top)
+}
+
+func newLister(s *State, options Options, manifests string) lister {
+	l := lister{State: s, Options: options, volumes: sets.New[string](), excluded: sets.New[string](), volumeLinks: sets.New[string]()}
+	places := s.Coverage.Places
+	for _, path := range slices.Concat(s.Host.Writable, s.Objects.WritablePaths()) {
+		l.volumes.Insert(places.All(path)...)
+		l.volumeLinks.Insert(places.Links(path)...)
+	}
+	for _, t := range s.Coverage.Targets {
+		l.volumes.Insert(places.All(t.Path)...)
+		if t.IsExcluded() {
+			l.excluded.Insert(places.All(t.Path)...)
+		}
+	}
+
+	l.used = sync.OnceValues(func() (sets.Set[string], error) {
 		paths, err := options.UsedFiles(manifests)
 		passed, entries := sets.New[string](), sets.New[string]()
 		for _, path := range paths {
@@ -50,7 +97,34 @@ func newLister(s *State, options Options, manifests string) (lister, error) {
 		}
 		return entries, err
 	})
-	return lister{State: s, Options: options, volumes: volumes, used: used}, nil
+	return l
+}
+
+// libraries returns the size of each largest directory without manifests that has too much data. A single file counts
+// like a directory. top is the real path of the manifest directory.
+func (l lister) libraries(files []File, top string) (map[string]int64, error) {
+	var total int64
+	for _, f := range files {
+		total += f.size
+	}
+	if total <= coverage.MaxUnaskedBytes {
+		return nil, nil
+	}
+	used, err := l.used()
+	if err != nil {
+		return nil, err
+	}
+
+	sizes := map[string]int64{}
+	for _, f := range files {
+		outermost := f.Path
+		for dir := filepath.Dir(f.Path); fspath.Below(dir, top) && !used.Has(dir); dir = filepath.Dir(dir) {
+			outermost = dir
+		}
+		sizes[outermost] += f.size
+	}
+	maps.DeleteFunc(sizes, func(path string, size int64) bool { return size <= coverage.MaxUnaskedBytes || used.Has(path) })
+	return sizes, nil
 }
 
 // inRealDir resolves the symlinks in a path, apart from its last element.
@@ -61,18 +135,16 @@ func inRealDir(path string) string {
 // A place is a file or directory that a lister has reached.
 type place struct {
 	name     string   // in the backup
-	given    string   // its path as it was reached
 	path     string   // its path in a real directory
 	links    []string // the paths of the symlinks that have led to it
-	onlyUsed bool     // it is in a volume or behind a symlink
+	onlyUsed bool     // it is in a volume, excluded, or behind a symlink
 }
 
 func (p place) isBelowManifests() bool { return fspath.Below(p.name, archive.ManifestsName) }
 
-// addTree lists the files under dir, with the prefix name.
-func (l lister) addTree(dir, name string) error {
-	if err := l.addDir(place{name: name, given: dir, path: fspath.Real(dir)}); err != nil {
-		return fmt.Errorf("read %s: %w", dir, err)
+func (l lister) addTree(top place) error {
+	if err := l.addDir(top); err != nil {
+		return fmt.Errorf("read %s: %w", top.path, err)
 	}
 	return nil
 }
@@ -91,7 +163,6 @@ func (l lister) addDir(dir place) error {
 	for _, e := range entries {
 		p := dir
 		p.name = filepath.Join(dir.name, e.Name())
-		p.given = filepath.Join(dir.given, e.Name())
 		p.path = filepath.Join(dir.path, e.Name())
 		if err := l.addEntry(p, e); err != nil {
 			return err
@@ -101,10 +172,12 @@ func (l lister) addDir(dir place) error {
 }
 
 func (l lister) addEntry(p place, e fs.DirEntry) error {
-	isVolume := slices.Contains(l.volumes, p.path) || slices.Contains(l.Host.Writable, p.given)
-	p.onlyUsed = p.onlyUsed || e.IsDir() && isVolume
+	p.onlyUsed = p.onlyUsed || (e.IsDir() && l.volumes.Has(p.path)) || l.excluded.Has(p.path)
+	isLink := e.Type() == fs.ModeSymlink
 	isIgnoreFile := e.Name() == manifestdir.IgnoreFile && e.Type().IsRegular()
-	if p.onlyUsed && !isIgnoreFile {
+	// A link in a volume is a part of that volume's data.
+	isOwnersLink := isLink && len(p.links) > 0 && l.volumeLinks.Has(p.path) && !l.isInVolume(p.path)
+	if p.onlyUsed && !isIgnoreFile && !isOwnersLink {
 		if used, err := l.used(); err != nil || !used.Has(p.path) {
 			return err
 		}
@@ -117,7 +190,9 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 		return nil
 	}
 
-	isLink := e.Type() == fs.ModeSymlink
+	if target, err := os.Readlink(p.path); isLink && err == nil && p.isBelowManifests() {
+		l.Index.Links = append(l.Index.Links, archive.Link{Name: archive.ExactName(p.name), Target: archive.ExactName(target)})
+	}
 	info, err := os.Stat(p.path)
 	if err == nil && p.isBelowManifests() {
 		err = l.addPermission(p, info)
@@ -140,9 +215,13 @@ func (l lister) addEntry(p place, e fs.DirEntry) error {
 	case slices.Contains(l.Backups, p.path):
 		l.Omit(p.path, "it is a backup")
 	default:
-		l.Files = append(l.Files, File{Name: p.name, Path: p.path})
+		l.Files = append(l.Files, File{Name: p.name, Path: p.path, size: info.Size()})
 	}
 	return nil
+}
+
+func (l lister) isInVolume(path string) bool {
+	return slices.ContainsFunc(l.volumes.UnsortedList(), func(dir string) bool { return fspath.Below(path, dir) })
 }
 
 // addPermission records the permissions of an entry, if a restore would otherwise change them.
@@ -151,7 +230,7 @@ func (l lister) addPermission(entry place, info fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	if !p.IsOnlyOf(0, 0) || info.IsDir() && p.Mode != archive.UsualDirMode {
+	if !entry.isBelowManifests() || !p.IsOnlyOf(0, 0) || info.IsDir() && p.Mode != archive.UsualDirMode {
 		l.Index.Permissions = append(l.Index.Permissions, archive.Permission{Name: archive.ExactName(entry.name), Permissions: p})
 	}
 	return nil
@@ -169,10 +248,11 @@ func (l lister) addLink(link place) error {
 	case err != nil:
 		return err
 	case slices.ContainsFunc(target.links, func(followed string) bool { return fspath.Within(followed, target.path) }):
-		l.Omit(link.path, "it is a symlink to a directory above it")
+		return nil // It leads to a directory above it, whose files are listed there.
+	case l.volumes.Has(target.path) && !used.Has(link.path):
 		return nil
 	case !used.Has(link.path):
-		l.Omit(link.path, "it is a symlink to a directory from which the node reads no manifest")
+		l.Omit(link.path, "it is a symlink to a directory from which the node reads no manifest, so the backup has only the link")
 		return nil
 	case !link.onlyUsed:
 		l.Omit(link.path, "it is a symlink, so the backup has only the files that the node reads there")

@@ -11,8 +11,13 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
+	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -111,12 +116,10 @@ func TestManifestsBesideData(t *testing.T) {
 			for volume := range strings.FieldsSeq(test.volumes) {
 				s.Host.Writable = append(s.Host.Writable, dir+volume)
 			}
-			l, err := newLister(s, Options{UsedFiles: usedFiles}, dir+"m")
-			testkit.Must(t, err)
-			testkit.Must(t, l.addTree(dir+"m", "m"))
+			testkit.Must(t, s.addManifests(dir+"m", "m", Options{UsedFiles: usedFiles}))
 
 			got := []string{}
-			for _, f := range l.Files {
+			for _, f := range s.Files {
 				got = append(got, f.Name)
 			}
 			if diff := cmp.Diff(got, strings.Fields(test.want)); diff != "" {
@@ -130,9 +133,7 @@ func TestOnlyLinksAndVolumesNeedAScan(t *testing.T) {
 	dir, errScan := t.TempDir(), errors.New("the scan has failed")
 	list := func() error {
 		options := Options{UsedFiles: func(string) ([]string, error) { return nil, errScan }}
-		l, err := newLister(&State{}, options, dir)
-		testkit.Must(t, err)
-		return l.addTree(dir, "m")
+		return (&State{}).addManifests(dir, "m", options)
 	}
 	testkit.WriteFile(t, dir+"/shop/app.yaml", "")
 	testkit.Must(t, list())
@@ -140,5 +141,32 @@ func TestOnlyLinksAndVolumesNeedAScan(t *testing.T) {
 	testkit.Must(t, os.Symlink(t.TempDir(), dir+"/wiki"))
 	if err := list(); !errors.Is(err, errScan) {
 		t.Errorf("got %v, want the error of the scan", err)
+	}
+}
+
+func TestLibrariesAndExclusionsBesideManifests(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	dir := fspath.Real(n.ManifestDir())
+	backuptest.WriteTree(t, dir, map[string]string{
+		"media/app.yaml": "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n", "media/html/index.html": "", "media/dump.sql": "",
+		"media/cache/thumbnail": "", "media/films/a/1.mkv": "", "media/films/b/2.mkv": "",
+	})
+	for _, film := range []string{"a/1.mkv", "b/2.mkv"} {
+		testkit.Must(t, os.Truncate(dir+"/media/films/"+film, coverage.MaxUnaskedBytes/2+1))
+	}
+	node := nodeaccess.Access{Node: n.Instance, Gate: nodeconfig.Config{RootDir: n.Root}.Gate(n.Instance)}
+	node.Settings.Backups.Paths = nodeconfig.PathModes{dir + "/media/cache": "exclude", dir + "/media/dump.sql": "exclude"}
+	s := &State{Coverage: node.CoverageOf(claimdata.Objects{}, coverage.HostUsage{}, nil)}
+
+	testkit.Must(t, s.addManifests(dir, "m", Options{UsedFiles: usedFiles}))
+	var got []string
+	for _, f := range s.Files {
+		got = append(got, f.Name)
+	}
+	if diff := cmp.Diff(got, []string{"m/media/app.yaml", "m/media/html/index.html", "m/web.yaml"}); diff != "" {
+		t.Errorf("files (-got +want):\n%s", diff)
+	}
+	if gaps := s.Coverage.Gaps; len(gaps) != 1 || gaps[0].Path != dir+"/media/films" {
+		t.Errorf("got the gaps %+v, want the films", gaps)
 	}
 }

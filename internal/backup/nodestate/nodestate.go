@@ -12,15 +12,22 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
+	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
@@ -31,6 +38,8 @@ type State struct {
 	Objects claimdata.Objects
 	// Host has the paths of the host that pods use without a claim.
 	Host coverage.HostUsage
+	// Coverage says which volumes a backup covers. The state has none of their files, apart from manifests.
+	Coverage coverage.Coverage
 	// VolumesOfPods has the volumes of each pod that has several.
 	VolumesOfPods [][]string
 
@@ -46,17 +55,19 @@ type File struct {
 	// Name is the file's name in the backup, and Path is its location on the host.
 	Name string
 	Path string
+
+	size int64 // when it was listed
 }
 
-// UsedFiles returns the paths that the node uses of a manifest directory, as manifestdir.Used does. It is called only
-// if the directory has a volume, or a symlink to a directory.
+// UsedFiles returns the paths that the node uses of a manifest directory, as manifestdir.Used does. A backup calls it only
+// if the directory has a volume, a symlink to a directory, or too much data.
 type UsedFiles func(manifestDir string) ([]string, error)
 
 // Options say which files are part of a state.
 type Options struct {
 	UsedFiles UsedFiles
-	// HostUsage adds what the store does not say about the host, such as the volumes of stopped applications.
-	HostUsage func(ctx context.Context, inStore coverage.HostUsage) (coverage.HostUsage, error)
+	// HasBackup is [coverage.Host.HasBackup]. It may be nil.
+	HasBackup func(dir string) bool
 	OmitGit   bool
 	// Backups are the paths of backup files, which would otherwise contain each other.
 	Backups []string
@@ -64,27 +75,24 @@ type Options struct {
 
 // Read lists the node's files. It also checks and summarizes the copy of the store, whose path is
 // store.
-func Read(ctx context.Context, in *instance.Instance, gate *claimdata.Gate, store string, options Options) (*State, error) {
-	config, err := nodeconfig.LoadSaved(in)
+func Read(ctx context.Context, node nodeaccess.Access, store string, options Options) (*State, error) {
+	in, config := node.Node, node.Settings
+	contents, err := nodeaccess.ReadStore(store, config.Security.PodSecurity)
 	if err != nil {
 		return nil, err
 	}
-	contents, err := ReadStore(store, config.Security.PodSecurity)
+	host, err := node.HostUsage(ctx, contents.Host)
 	if err != nil {
 		return nil, err
 	}
-	host, err := options.HostUsage(ctx, contents.Host)
-	if err != nil {
-		return nil, err
-	}
-	mounts, err := gate.Disks.Volumes()
+	mounts, err := node.Gate.Disks.Volumes()
 	if err != nil {
 		return nil, err
 	}
 
 	manifests := cmp.Or(config.ManifestDir, in.ManifestDir())
 	s := &State{
-		Objects:       ObjectsOf(contents),
+		Objects:       nodeaccess.ObjectsOf(contents),
 		Host:          host,
 		VolumesOfPods: contents.VolumesOfPods,
 		store:         store,
@@ -106,23 +114,55 @@ func Read(ctx context.Context, in *instance.Instance, gate *claimdata.Gate, stor
 		},
 	}
 
-	l, err := newLister(s, options, manifests)
-	if err != nil {
-		return nil, err
-	}
+	s.Coverage = node.CoverageOf(s.Objects, host, options.HasBackup)
+	s.Index.Directories = createdDirectories(host, node.Gate.Host())
+
 	for _, dir := range instance.BackedUpDirs() {
-		if err := l.addTree(in.Path(dir), dir); err != nil {
+		if err := s.addNodeFiles(in.Path(dir), dir, options); err != nil {
 			return nil, err
 		}
 	}
-	if err := l.addTree(manifests, archive.ManifestsName); err != nil {
+	if err := s.addManifests(manifests, archive.ManifestsName, options); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(manifests); errors.Is(err, fs.ErrNotExist) && manifests != in.ManifestDir() {
-		s.Omit(manifests, "the manifest directory does not exist")
+		s.Omit(manifests, noManifestDir)
 	}
 	s.Files = append(s.Files, File{Name: archive.InstanceName, Path: in.Path(archive.InstanceName)})
 	return s, nil
+}
+
+// noManifestDir is the reason of an omission, in the backups of all releases.
+const noManifestDir = "the manifest directory does not exist"
+
+// LacksManifestDir reports whether a backup was made while the manifest directory was missing, as on a disk that is not
+// mounted. Such a backup says nothing about the manifests.
+func LacksManifestDir(index archive.Index) bool {
+	return slices.ContainsFunc(index.Omitted, func(o claimdata.Omission) bool { return o.Reason == noManifestDir })
+}
+
+// createdDirectories returns [archive.Index.Directories]. It omits what it cannot read.
+func createdDirectories(usage coverage.HostUsage, host claimdata.Host) (dirs []archive.Permission) {
+	paths := sets.New[string]()
+	for _, v := range usage.Volumes {
+		for _, relative := range v.CreatedPaths() {
+			paths.Insert(filepath.Join(v.Path, relative))
+		}
+	}
+	mounts := host.Mounts()
+	for _, path := range sets.List(paths) {
+		if !pathclass.Of(path).IsData() || mounttable.MayHang(mounts.At(mounts.Resolve(path))) {
+			continue
+		}
+		info, err := os.Stat(path)
+		if err != nil || !info.IsDir() {
+			continue
+		}
+		if p, err := fileperm.Read(path, info); err == nil {
+			dirs = append(dirs, archive.Permission{Name: archive.ExactName(path), Permissions: p})
+		}
+	}
+	return dirs
 }
 
 // Omit records that the backup lacks a path.
@@ -162,8 +202,8 @@ func copyFile(w io.Writer, file File) (archive.Entry, error) {
 	return archive.Entry{Name: file.Name, Mode: info.Mode().Perm(), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}, err
 }
 
-// Digest combines the digest of the store with the entries of the other files, their permissions and
-// the empty directories. It omits git's own files, which change with every fetch.
+// Digest combines the digest of the store with the entries of the other files, their permissions, the
+// empty directories and the symlinks. It omits git's own files, which change with every fetch.
 func (s *State) Digest(entries []archive.Entry) string {
 	hash := sha256.New()
 	fmt.Fprintln(hash, s.storeDigest)
@@ -181,6 +221,9 @@ func (s *State) Digest(entries []archive.Entry) string {
 		if !isOfGit(string(name)) {
 			fmt.Fprintf(hash, "%q\n", name)
 		}
+	}
+	for _, link := range s.Index.Links {
+		fmt.Fprintf(hash, "%q %q\n", link.Name, link.Target)
 	}
 	return hex.EncodeToString(hash.Sum(nil))
 }
@@ -219,17 +262,21 @@ func (s *State) WithContent(dir string, reserved tempfile.Reserve, use func(cont
 	return use(io.MultiReader(store, spool))
 }
 
-// OmitVolumes names the data of all claims and host directories as omitted, by the operator's choice. It touches no volume.
+// OmitVolumes names the data of all claims and host directories as omitted, by the operator's choice.
 func (s *State) OmitVolumes(reason string) {
-	volumes, others := s.Objects.List()
-	for _, v := range volumes {
-		s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: v.Claim, Reason: reason})
+	for _, t := range s.Coverage.Targets {
+		switch {
+		case coverage.IsClaim(t.Claim):
+			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: t.Claim, Reason: reason})
+		case !t.IsExcluded():
+			s.Omit(t.Path, reason)
+		}
 	}
-	for _, o := range others {
+	for _, o := range s.Coverage.Omitted {
 		o.Missing = false
 		s.Index.Omitted = append(s.Index.Omitted, o)
 	}
-	for _, path := range s.Host.DataPaths(s.Index.RootDir) {
-		s.Omit(path, reason)
+	for _, gap := range s.Coverage.Gaps {
+		s.Omit(gap.Path, gap.Reason)
 	}
 }

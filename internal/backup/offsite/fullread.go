@@ -15,7 +15,7 @@ const fullReadThreshold = 32 << 20
 
 // FullReadHint returns the remedy for a claim or a host directory that each run reads whole.
 func FullReadHint(isClaim bool) shellword.Remedy {
-	annotate := "give the pod's template or its HelmChart the annotation " + wellknown.BackupVolumePrefix + "VOLUME: " + wellknown.BackupLive
+	annotate := "give it the mode live in backups.paths"
 	if isClaim {
 		annotate = "annotate the claim with " + wellknown.Backup + "=" + wellknown.BackupLive
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/robfig/cron/v3"
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -40,7 +41,10 @@ func problems(schedule cron.Schedule, status Status, last attempts, claims []*v1
 		problem.Field = p.Name
 		if p.UID != "" { // The part is a claim.
 			i := slices.IndexFunc(claims, func(c *v1.PersistentVolumeClaim) bool { return string(c.UID) == p.UID })
-			if i < 0 || !needsBackup(claims[i]) {
+			if i < 0 || (p.Source.Listed == "" && !needsBackup(claims[i])) {
+				continue
+			}
+			if problem.Code == health.BackupLarge && claims[i].Annotations[wellknown.Backup] != "" {
 				continue
 			}
 			problem.Object = health.Object{Kind: "PersistentVolumeClaim", Namespace: claims[i].Namespace, Name: claims[i].Name}
@@ -118,6 +122,8 @@ func partProblem(schedule cron.Schedule, p Part, lastRun time.Time) (health.Prob
 		}, true
 	case p.FullRead > fullReadThreshold:
 		return fullReadProblem(p), true
+	case p.Large > 0:
+		return largeProblem(p), true
 	default:
 		return health.Problem{}, false
 	}
@@ -197,17 +203,31 @@ func (s *Scheduler) Report(claims []*v1.PersistentVolumeClaim) *control.Backups 
 		if claim.Status.Phase != v1.ClaimBound || lifecycle.Ephemeral(claim) {
 			continue
 		}
-		v := control.VolumeBackup{Name: nameOf(claim), Mode: cmp.Or(claim.Annotations[wellknown.Backup], wellknown.BackupConsistent)}
+		var part Part
 		if i := slices.IndexFunc(status.Parts, func(p Part) bool { return p.UID == string(claim.UID) }); i >= 0 {
-			v.Last = status.Parts[i].Time
+			part = status.Parts[i]
 		}
-		report.Volumes = append(report.Volumes, v)
+		if part.Source.Listed == "" { // The annotation may be newer than the last backup.
+			part.Mode, part.Source = wellknown.BackupConsistent, coverage.Source{}
+			if mode := claim.Annotations[wellknown.Backup]; mode != "" {
+				part.Mode, part.Source.Request = mode, wellknown.Backup
+			}
+		}
+		part.Name = nameOf(claim)
+		report.Volumes = append(report.Volumes, part.report())
 	}
 	slices.SortFunc(report.Volumes, func(a, b control.VolumeBackup) int { return cmp.Compare(a.Name, b.Name) })
 	for _, p := range status.Parts {
 		if strings.HasPrefix(p.Name, "/") { // The part is a path of the host.
-			report.Volumes = append(report.Volumes, control.VolumeBackup{Name: p.Name, Mode: cmp.Or(p.Mode, wellknown.BackupLive), Last: p.Time})
+			report.Volumes = append(report.Volumes, p.report())
 		}
 	}
 	return report
+}
+
+func (p Part) report() control.VolumeBackup {
+	if p.TreeMode != "" {
+		return control.VolumeBackup{Name: p.Name, Mode: p.TreeMode, Source: "hard links to a directory in that mode", Last: p.Time}
+	}
+	return control.VolumeBackup{Name: p.Name, Mode: cmp.Or(p.Mode, wellknown.BackupLive), Source: p.Source.String(), Last: p.Time}
 }

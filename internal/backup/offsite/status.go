@@ -66,15 +66,25 @@ type Part struct {
 	// Skipped is the reason why no run can store a claim, such as the kind of its volume.
 	Skipped string `json:"skipped,omitempty"`
 	// Mode says how a volume is read; see [wellknown.Backup].
-	Mode string `json:"mode,omitempty"`
-	// FullRead is the size in bytes of a volume that each run reads whole while its pods are frozen, or else 0.
-	FullRead int64 `json:"fullRead,omitempty"`
+	Mode   string          `json:"mode,omitempty"`
+	Source coverage.Source `json:"source,omitzero"`
+	Reading
 	// Waiting is since when states have been stored without a new attempt at the part, or zero.
 	Waiting time.Time `json:"waiting,omitzero"`
 	// New is set for a host directory that has been empty in all its backups. It may still become too large.
 	New bool `json:"new,omitempty"`
 	// Gap is set for a path that backups omit until the operator makes a choice. Failure then describes that choice.
 	Gap coverage.GapKind `json:"gap,omitempty"`
+}
+
+// A Reading is what a run has learned by reading a volume.
+type Reading struct {
+	// FullRead is the size in bytes of a volume that each run reads whole while its pods are frozen, or else 0.
+	FullRead int64 `json:"fullRead,omitempty"`
+	// Large is the size in bytes of a volume that exceeds [coverage.MaxUnaskedBytes] with the default mode, or else 0.
+	Large int64 `json:"large,omitempty"`
+	// TreeMode is set for a directory that is read in a stricter mode than its own, as a part of a [coverage.Tree].
+	TreeMode string `json:"treeMode,omitempty"`
 }
 
 // Omission returns why the last backup is incomplete because of the part, or the zero value.

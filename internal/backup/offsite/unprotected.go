@@ -117,7 +117,7 @@ func Unprotected(data Data, copies func() Copies, now time.Time) []health.Proble
 		Object:   health.Object{Kind: "Host"},
 		Message:  "these volumes have had no backup for a week: " + brief.List(names, ", "),
 		Hint: `set backups.repository in the node's configuration, or run "holdfast backup --volumes DIR" with a directory on another disk; ` +
-			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude + " or a pod's template with " +
-			wellknown.BackupVolumePrefix + "VOLUME: " + wellknown.BackupExclude + ", or set backups.warnIfNone to false",
+			"to end this warning, annotate a claim with " + wellknown.Backup + "=" + wellknown.BackupExclude +
+			", give a directory the mode exclude in backups.paths, or set backups.warnIfNone to false",
 	}}
 }

@@ -113,6 +113,7 @@ func (h *host) restoreNode(ctx context.Context, cfg NodeConfig) (done Restored, 
 	cfg.Progress = h.steps
 	err := h.withSource(ctx, func(source Source) (err error) {
 		cfg.Source = source
+		cfg.UsedFiles = yamlFiles
 		done, err = Node(ctx, cfg)
 		return err
 	})

@@ -1,16 +1,14 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
-	"github.com/holdfast-dev/holdfast/internal/backup/repository"
-	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
@@ -29,158 +27,90 @@ type LeftHostPath struct {
 	Cause error
 }
 
-func leftHostPath(p archive.Part, cause error) LeftHostPath {
-	if refused, ok := errors.AsType[*claimdata.RefusedError](cause); ok && slices.Equal(refused.Claims, []string{p.Name}) {
-		cause = refused.Causes[0]
-	}
-	return LeftHostPath{Part: p, Cause: cause}
-}
-
-// hostPaths returns the host directories to restore, each before those inside it.
-func (r *restoration) hostPaths() []archive.Part {
-	parts := slices.DeleteFunc(slices.Clone(r.backup.Parts), func(p archive.Part) bool {
-		return r.remote == nil || !p.IsHostPath() || slices.Contains(r.Exclude, p.Name)
-	})
-	slices.SortFunc(parts, func(a, b archive.Part) int { return strings.Compare(a.Name, b.Name) })
-	return parts
-}
-
-// leaveHostPathsOfFile excludes the host directories of a backup file that are to stay unchanged. The others are
-// planned along with the claims, because a file is read in its own order.
-func (r *restoration) leaveHostPathsOfFile(ctx context.Context, session *claimdata.Session) {
-	conflict := claimdata.Reject
-	if r.Conflict == claimdata.Overwrite {
-		conflict = claimdata.Overwrite
-	}
-	dirs := slices.DeleteFunc(r.backup.HostDirectories(), func(v *claimdata.Volume) bool { return r.remote != nil || slices.Contains(r.Exclude, v.Claim) })
-	for _, v := range dirs {
-		_, err := r.planHostPath(ctx, session, v, conflict)
-		if errors.Is(err, claimdata.ErrHasData) {
-			err = errHasFiles
+// plan returns one plan for all volumes of the backup, apart from the host directories that it leaves unchanged.
+func (r *restoration) plan(ctx context.Context, session *claimdata.Session) (*claimdata.Plan, error) {
+	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial, Unchanged: r.Exclude}
+	left := map[string]error{}
+	for {
+		var targets []claimdata.Target
+		for _, v := range r.backup.AllVolumes() {
+			if left[v.Claim] == nil && !slices.Contains(r.Exclude, v.Claim) {
+				targets = append(targets, r.backup.Target(v))
+			}
 		}
-		if err != nil {
-			r.done.LeftHostPaths = append(r.done.LeftHostPaths, leftHostPath(archive.Part{Name: v.Claim, Volume: v}, err))
-			r.Exclude = append(slices.Clone(r.Exclude), v.Claim)
-		}
-	}
-	for _, v := range dirs {
-		session.AddHostDirectory(v)
-	}
-}
-
-// excludedHostPaths returns the host directories that the operator has left out.
-func (r *restoration) excludedHostPaths() []string {
-	return slices.DeleteFunc(slices.Clone(r.Exclude), func(name string) bool { return !filepath.IsAbs(name) })
-}
-
-// occupiedHostPaths returns the host directories that have files, and those inside them.
-func (r *restoration) occupiedHostPaths(ctx context.Context, session *claimdata.Session) (parts []archive.Part) {
-	for _, p := range r.hostPaths() {
-		_, err := r.planHostPath(ctx, session, p.Volume, claimdata.Reject)
-		isInside := slices.ContainsFunc(parts, func(outer archive.Part) bool { return fspath.Within(p.Name, outer.Name) })
-		if isInside || errors.Is(err, claimdata.ErrHasData) {
-			parts = append(parts, p)
-		}
-	}
-	return parts
-}
-
-// selectOverwrittenHostPaths finds the host directories that are replaced along with the claims, so that one undo
-// reverses all.
-func (r *restoration) selectOverwrittenHostPaths(ctx context.Context, session *claimdata.Session) {
-	if r.Conflict == claimdata.Overwrite {
-		r.overwritten = r.occupiedHostPaths(ctx, session)
-	}
-
-	// The replacement of an outer volume must leave these directories alone.
-	for _, p := range r.overwritten {
-		session.AddHostDirectory(p.Volume)
-	}
-	for _, dir := range r.excludedHostPaths() {
-		session.AddHostDirectory(claimdata.HostDirectory(dir))
-	}
-}
-
-// planWithHostPaths adds the overwritten host directories to the plan of the claims, as far as that is possible
-// without an error and without a further erasure.
-func (r *restoration) planWithHostPaths(ctx context.Context, session *claimdata.Session, plan *claimdata.Plan, options claimdata.PlanOptions) *claimdata.Plan {
-	var targets []claimdata.Target
-	for _, c := range plan.Changes {
-		targets = append(targets, c.Target)
-	}
-	for _, p := range r.overwritten {
-		more := append(slices.Clone(targets), r.backup.Target(p.Volume))
-		larger, err := session.Plan(ctx, more, options)
-		if err == nil && !slices.Equal(larger.Erasures(), plan.Erasures()) {
-			err = errNoRoom
-		}
-		if err != nil {
-			r.done.LeftHostPaths = append(r.done.LeftHostPaths, leftHostPath(p, err))
+		plan, err := session.Plan(ctx, targets, options)
+		if obstacles := hostObstacles(plan, err); len(obstacles) > 0 {
+			maps.Copy(left, obstacles)
 			continue
 		}
-		targets, plan = more, larger
-	}
-	r.done.ReplacedHostPaths = slices.DeleteFunc(plan.Claims(claimdata.Replace), func(name string) bool { return !filepath.IsAbs(name) })
-	return plan
-}
-
-// restoreHostPaths fills the remaining host directories of the backup, if they are missing or empty.
-func (r *restoration) restoreHostPaths(ctx context.Context, session *claimdata.Session, source claimdata.Source) error {
-	// The restic snapshot of a directory includes the directories inside it, but of another instant, or read without a
-	// freeze. So all are checked first, and an inner directory's own snapshot then replaces that copy.
-	var parts []archive.Part
-	emptyDirs := map[string]string{}
-	for _, p := range r.hostPaths() {
-		if slices.ContainsFunc(r.overwritten, func(other archive.Part) bool { return other.Name == p.Name }) {
-			continue
-		}
-		parts = append(parts, p)
-		// restoreHostPath reports an error that persists.
-		if plan, err := r.planHostPath(ctx, session, p.Volume, claimdata.Reject); err == nil {
-			emptyDirs[p.Name] = plan.Changes[0].Dir()
-		}
-	}
-	slices.SortStableFunc(parts, func(a, b archive.Part) int {
-		return strings.Compare(cmp.Or(emptyDirs[a.Name], a.Name), cmp.Or(emptyDirs[b.Name], b.Name))
-	})
-
-	for _, p := range parts {
-		err := r.restoreHostPath(ctx, session, source, p.Volume, emptyDirs[p.Name])
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if errors.Is(err, errPartial) || repository.IsFailure(err) {
-			r.remote.lose(p.Name, "the whole directory")
-		}
 		if err != nil {
-			r.done.LeftHostPaths = append(r.done.LeftHostPaths, leftHostPath(p, err))
+			return nil, withRemedy(err)
+		}
+
+		for _, name := range plan.Claims(claimdata.Leave) {
+			left[name] = errHasFiles
+		}
+		r.done.LeftHostPaths = nil
+		for _, v := range r.backup.HostDirectories() {
+			if cause := left[v.Claim]; cause != nil {
+				r.done.LeftHostPaths = append(r.done.LeftHostPaths, LeftHostPath{Part: r.partOf(v), Cause: cause})
+			}
+		}
+		return plan, nil
+	}
+}
+
+// hostObstacles returns why host directories cannot be a part of a plan, given the results of Session.Plan.
+func hostObstacles(plan *claimdata.Plan, err error) map[string]error {
+	causes := map[string]error{}
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
+		for i, name := range refused.Claims {
+			causes[name] = refused.Causes[i]
 		}
 	}
-	return nil
+	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
+		for _, name := range hasData.Claims {
+			causes[name] = errHasFiles
+		}
+	}
+	if err == nil {
+		for _, c := range plan.Changes {
+			if c.Action == claimdata.Replace && c.Erases() {
+				causes[c.Volume.Claim] = errNoRoom
+			}
+		}
+	}
+	maps.DeleteFunc(causes, func(name string, _ error) bool { return !filepath.IsAbs(name) })
+	return causes
 }
 
-func (r *restoration) planHostPath(ctx context.Context, session *claimdata.Session, v *claimdata.Volume, conflict claimdata.Conflict) (*claimdata.Plan, error) {
-	options := claimdata.PlanOptions{Conflict: conflict, IgnoreOwnPods: true, Unchanged: r.excludedHostPaths()}
-	return session.Plan(ctx, []claimdata.Target{r.backup.Target(v)}, options)
+// withRemedy says how to go on after the plan has rejected some claims.
+func withRemedy(err error) error {
+	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
+		return fmt.Errorf("%w: give --keep-volumes to retain it, or --overwrite to replace it by that of the backup", hasData)
+	}
+	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
+		return fmt.Errorf("%w\n%s", refused, excludeHint(refused))
+	}
+	return err
 }
 
-// restoreHostPath fills one host directory. It returns an error if the directory has files, unless it is
-// emptyDir, which had none before the restore. A restored symlink may have redirected the path since.
-func (r *restoration) restoreHostPath(ctx context.Context, session *claimdata.Session, source claimdata.Source, v *claimdata.Volume, emptyDir string) error {
-	plan, err := r.planHostPath(ctx, session, v, claimdata.Preserve)
-	if err == nil && plan.Changes[0].Dir() == emptyDir {
-		plan, err = r.planHostPath(ctx, session, v, claimdata.Overwrite)
+func (r *restoration) partOf(v *claimdata.Volume) archive.Part {
+	if p := r.backup.Part(v.Claim); p != nil {
+		return *p
 	}
-	if err != nil {
-		return err
-	}
-	if len(plan.Claims(claimdata.Leave)) > 0 {
-		return errHasFiles
-	}
+	return archive.Part{Name: v.Claim, Volume: v}
+}
 
-	announce(r.Progress, plan, r.DryRun)
-	if r.DryRun {
-		return nil
+// createDirectories gives a new host the directories that pods write and that are still missing, because the backup
+// does not have their data. A pod's start would create them for root, and a pod of another user could not write them.
+func (r *restoration) createDirectories(ctx context.Context, session *claimdata.Session) {
+	if r.isSameNode || r.done.IsCopy {
+		return
 	}
-	return plan.Apply(ctx, source)
+	for _, dir := range r.backup.Directories {
+		if err := session.CreateDirectory(ctx, r.throughLinks(string(dir.Name)), dir.Permissions); err != nil {
+			r.Progress.Step(fmt.Sprintf("Warning: cannot create %s for user %d: %v", dir.Name, dir.UID, err))
+		}
+	}
 }

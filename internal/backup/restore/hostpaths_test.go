@@ -118,7 +118,7 @@ func TestDirectoryOfAStoppedApplicationIsNoManifest(t *testing.T) {
 	h.WriteNote(saved, dir)
 	h.SetApplications(control.Application{Name: "blog", Stopped: true, HostPaths: []string{dir}, HostVolumes: []hostvolume.Volume{{Name: "v", Path: dir}}})
 	h.source = archive.Source{File: h.BackupDisk + "/node.backup"}
-	_, err := backupfile.Create(t.Context(), backupfile.Config{Instance: h.Instance, File: h.source.File, UsedFiles: nestedManifests, Progress: backuptest.Quiet{}})
+	_, err := backupfile.Create(t.Context(), backupfile.Config{Instance: h.Instance, File: h.source.File, UsedFiles: yamlFiles, Progress: backuptest.Quiet{}})
 	testkit.Must(t, err)
 	h.WriteNote(present, dir)
 	h.Stop()

@@ -2,7 +2,7 @@
 // repository (download.go). It also imports a tar archive into a claim, and undoes a restore (undo.go).
 //
 // A restore checks everything before it changes anything. The volumes are replaced first, and then the
-// node's state, atomically. A lost host is restored with every transaction that preceded its last backup. A
+// node's state and its manifests (manifests.go), atomically. A lost host is restored with every transaction that preceded its last backup. A
 // restored store is edited before it starts, so that no controller sees a reclaim policy that the operator has
 // since changed.
 //
@@ -25,13 +25,16 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/freeze"
+	"github.com/holdfast-dev/holdfast/internal/backup/inplace"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/prerequisite"
 	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/localapi/accounts"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
@@ -54,8 +57,10 @@ type NodeConfig struct {
 	// DryRun makes all checks, and changes nothing. The node may be running.
 	DryRun bool
 
-	Confirm  Confirm
-	Progress claimdata.Progress
+	// UsedFiles tells the manifests from the other files next to them. It is required.
+	UsedFiles nodestate.UsedFiles
+	Confirm   Confirm
+	Progress  claimdata.Progress
 }
 
 // Restored is the result of Restore.
@@ -80,13 +85,13 @@ type Restored struct {
 	ReplacedHostPaths []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
-	// DifferentLinks are the symlinks, relative to the manifest directory, whose targets differ from the backup. The
+	// LeftManifests are the names in the manifest directory that stay as they are, and differ from the backup. The
 	// backup's versions have the same names in [instance.RestoredManifests].
-	DifferentLinks []string
+	LeftManifests []string
 	// MissingFiles are the files that the restored settings name, and that this host lacks.
 	MissingFiles []prerequisite.Item
 	// MissingMounts are what pods mount read-only, and this host lacks after the restore.
-	MissingMounts []MissingMount
+	MissingMounts []string
 	// Substitutions are the settings that name files of the restore's command line.
 	Substitutions []Substitution
 	// Accounts are the names of the backup's accounts whose revocation this host does not know of.
@@ -121,11 +126,10 @@ func Node(ctx context.Context, r NodeConfig) (done Restored, err error) {
 	}
 
 	r.Progress.Step("replacing the contents of " + root)
-	aside, err := stage.Commit(instance.ReplacedByRestore(), time.Now())
+	aside, err := stage.Commit(instance.ReplacedByRestore(), job.manifests.Edits, time.Now())
 	if exists(aside) {
 		job.done.Aside = aside
 	}
-	job.done.MissingMounts = job.missingMounts()
 	return job.done, err
 }
 
@@ -162,11 +166,12 @@ type restoration struct {
 	in *instance.Instance
 	// config has the settings of the restored node.
 	config nodeconfig.Config
-	// overwritten are the host directories that are planned along with the claims.
-	overwritten []archive.Part
-	// readOnly are the sorted paths that pods mount read-only. Backups omit them by default.
-	readOnly []string
-	done     Restored
+	// isSameNode indicates that the root directory has the node of the backup, so this is no new host.
+	isSameNode bool
+	mounts     mounttable.Table
+	places     coverage.Places
+	manifests  inplace.Plan
+	done       Restored
 }
 
 func (r *restoration) run(ctx context.Context) (err error) {
@@ -188,7 +193,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	store, err := nodestate.ReadStore(r.stage.Path(archive.StoreName), r.config.Security.PodSecurity)
+	store, err := nodeaccess.ReadStore(r.stage.Path(archive.StoreName), r.config.Security.PodSecurity)
 	if err != nil {
 		return err
 	}
@@ -196,18 +201,13 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.readOnly = sets.List(sets.New(store.ReadOnly...))
-	restored := nodestate.ObjectsOf(store)
+	restored := nodeaccess.ObjectsOf(store)
 	present := r.presentObjects()
 	gate := r.config.Gate(r.in).Succeeding(r.backup.ID, restored)
 	r.done.Inherited = gate.Inherited()
 
 	cfg := claimdata.SessionConfig{Progress: r.Progress, Backups: r.backups()}
 	cfg.Writable = slices.Concat(nodeaccess.RecordedWritable(r.stage.Path()), nodeaccess.RecordedWritable(r.stage.Root))
-	writable := slices.Concat(store.Host.Writable, r.backup.Writable, cfg.Writable)
-	if err := r.stageManifests(writable); err != nil {
-		return err
-	}
 	cfg.RestoredLinks = r.stage.Path(instance.OwnerLinks)
 	cfg.WasFollowed = migrate.LinkHistory{Node: r.in, Gate: gate, Writable: cfg.Writable}.WasFollowed
 	if r.running {
@@ -217,10 +217,16 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, session.Close()) }()
 	session.SetObjects(restored, present)
 
+	writable := slices.Concat(restored.WritablePaths(), present.WritablePaths(), r.backup.Writable, cfg.Writable)
+	if err := r.planManifests(ctx, gate, writable); err != nil {
+		return err
+	}
+	r.redirectVolumes(gate)
 	plan, err := r.check(ctx, session)
 	if err != nil {
 		return err
 	}
+	r.done.MissingMounts = r.missingMounts(sets.List(sets.New(store.ReadOnly...)), plan)
 	if err := r.Confirm.ask(ctx, plan); err != nil {
 		return err
 	}
@@ -238,9 +244,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 		return fmt.Errorf("read the images: %w", err)
 	}
 	if r.DryRun {
-		if err := r.restoreHostPaths(ctx, session, source); err != nil {
-			return err
-		}
+		r.announceManifests()
 		return source.Finish(ctx)
 	}
 
@@ -262,16 +266,14 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err := markClaimsFinished(r.stage.Root, plan); err != nil {
 		return err
 	}
-	if err := r.restoreHostPaths(ctx, session, source); err != nil {
-		return err
-	}
-	if err := r.leaveVolumes(writable); err != nil {
-		return err
-	}
 	if err := gate.Inherit(); err != nil {
 		return err
 	}
-	return gate.AddMounts(r.mountsOfUnrestored(plan))
+	if err := gate.AddMounts(r.mountsOfUnrestored(plan)); err != nil {
+		return err
+	}
+	r.createDirectories(ctx, session)
+	return nil
 }
 
 // warnOfMissing warns of the data that the backup was meant to have, except for the known omissions.
@@ -351,8 +353,8 @@ func (r *restoration) presentObjects() claimdata.Objects {
 	if r.running || !exists(database) {
 		return claimdata.Objects{}
 	}
-	store, _ := nodestate.ReadStore(database, r.config.Security.PodSecurity) // a damaged store is the usual reason for a restore
-	return nodestate.ObjectsOf(store)
+	store, _ := nodeaccess.ReadStore(database, r.config.Security.PodSecurity) // a damaged store is the usual reason for a restore
+	return nodeaccess.ObjectsOf(store)
 }
 
 // check verifies the backup, and that all of its volumes can be restored.
@@ -362,19 +364,18 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
 		}
 	}
-	r.leaveHostPathsOfFile(ctx, session)
-	claims := archive.Selection{Except: r.Exclude}
-	options := claimdata.PlanOptions{Conflict: r.Conflict, IgnoreOwnPods: true, RetainOld: r.Partial, Unchanged: r.excludedHostPaths()}
-	r.selectOverwrittenHostPaths(ctx, session)
+	for _, v := range r.backup.HostDirectories() {
+		session.AddHostDirectory(v)
+	}
 
 	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
 	// plan has the exact sizes, which the verification has measured.
-	plan, err := planVolumes(ctx, session, r.backup, claims, options)
+	plan, err := r.plan(ctx, session)
 	if err != nil {
 		return nil, err
 	}
 	mayHavePodsWithoutAgent := r.in.ID != "" && !r.running
-	if (plan.TouchesVolumes() || len(r.overwritten) > 0) && mayHavePodsWithoutAgent {
+	if plan.TouchesVolumes() && mayHavePodsWithoutAgent {
 		if err := freeze.CheckNoPods(ctx, r.in); err != nil {
 			return nil, err
 		}
@@ -385,15 +386,15 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	// The verification may have found that the backup omits more claims than its index says.
 	r.warnOfMissing(r.done.Index.Omitted)
 	r.done.Index = r.backup.Index
-	plan, err = planVolumes(ctx, session, r.backup, claims, options)
+	plan, err = r.plan(ctx, session)
 	if err != nil {
 		return nil, err
 	}
-	plan = r.planWithHostPaths(ctx, session, plan, options)
 	if plan.Early && !r.backup.Verified {
 		return nil, errMustVerify
 	}
-	r.done.Retained = plan.Claims(claimdata.Leave)
+	r.done.Retained = slices.DeleteFunc(plan.Claims(claimdata.Leave), filepath.IsAbs)
+	r.done.ReplacedHostPaths = slices.DeleteFunc(plan.Claims(claimdata.Replace), coverage.IsClaim)
 	r.done.Deferred = plan.Claims(claimdata.Defer)
 	return plan, nil
 }
@@ -401,9 +402,9 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 // mountsOfUnrestored returns the backup's records of the mounts whose volumes a plan does not place.
 func (r *restoration) mountsOfUnrestored(plan *claimdata.Plan) []presence.Record {
 	return slices.DeleteFunc(slices.Clone(r.backup.Mounts), func(m presence.Record) bool {
-		isHostPath := r.remote != nil && r.backup.Part(m.Path) != nil && !slices.Contains(r.Exclude, m.Path)
-		isPlanned := slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Path == m.Path })
-		return isHostPath || isPlanned
+		path := r.throughLinks(m.Path)
+		hasFiles := slices.ContainsFunc(r.done.LeftHostPaths, func(left LeftHostPath) bool { return left.Name == m.Path && errors.Is(left.Cause, errHasFiles) })
+		return hasFiles || slices.ContainsFunc(plan.Changes, func(c *claimdata.Change) bool { return c.Volume.Claim == m.Path || c.Volume.Path == path })
 	})
 }
 

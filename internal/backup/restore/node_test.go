@@ -19,8 +19,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodesnapshot"
-	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
 	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
@@ -31,8 +31,12 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// nestedManifests implements [nodestate.UsedFiles] for a node that has one directory for each application.
-func nestedManifests(dir string) ([]string, error) { return filepath.Glob(dir + "/*/*.yaml") }
+// yamlFiles implements [nodestate.UsedFiles] for a node whose manifests are at most one directory deep.
+func yamlFiles(dir string) ([]string, error) {
+	top, _ := filepath.Glob(dir + "/*.yaml")
+	nested, _ := filepath.Glob(dir + "/*/*.yaml")
+	return slices.Concat(top, nested), nil
+}
 
 // snapshotOf writes a snapshot of the node, and returns it as a source.
 func snapshotOf(n *backuptest.Node) Source {
@@ -40,7 +44,7 @@ func snapshotOf(n *backuptest.Node) Source {
 	gate, err := nodeconfig.SavedGate(n.Instance)
 	testkit.Must(n.T, err)
 	s := nodesnapshot.NewWriter(nodesnapshot.WriterConfig{
-		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: nestedManifests, Log: slog.New(slog.DiscardHandler),
+		Instance: n.Instance, Store: n.Store.Snapshot, Gate: gate, UsedFiles: yamlFiles, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Must(n.T, s.Write(n.T.Context(), 1, ""))
 	snapshot, _ := nodesnapshot.Newest(n.Instance)
@@ -49,7 +53,7 @@ func snapshotOf(n *backuptest.Node) Source {
 
 func mustRestore(n *backuptest.Node, cfg NodeConfig) Restored {
 	n.T.Helper()
-	cfg.Progress = backuptest.Quiet{}
+	cfg.UsedFiles, cfg.Progress = yamlFiles, backuptest.Quiet{}
 	done, err := Node(n.T.Context(), cfg)
 	testkit.Must(n.T, err)
 	return done
@@ -95,33 +99,26 @@ func addWriter(n *backuptest.Node, dir string) {
 		"volumes": [{"name": "v", "hostPath": {"path": "`+dir+`"}}]}}}}`)
 }
 
-func TestRestoreOffersWhatLinkedDirectoriesLack(t *testing.T) {
+func TestRestoreOnlyFillsLinkedDirectories(t *testing.T) {
 	n := backuptest.NewNode(t, nodeconfig.Config{})
 	outside := t.TempDir()
-	for _, name := range []string{"same", "edited", "emptied", "lost", "lost-with-data"} {
+	for _, name := range []string{"same", "edited", "emptied", "lost"} {
 		backuptest.WriteTree(t, outside, map[string]string{name + "/app.yaml": "monday"})
 		testkit.Must(t, os.Symlink(filepath.Join(outside, name), filepath.Join(n.ManifestDir(), name)))
 	}
-	addWriter(n, n.ManifestDir()+"/lost-with-data/data")
 	source := snapshotOf(n)
 	backuptest.WriteTree(t, outside, map[string]string{"edited/app.yaml": "friday"})
-	for _, name := range []string{"emptied/app.yaml", "lost", "lost-with-data"} {
+	for _, name := range []string{"emptied/app.yaml", "lost"} {
 		testkit.Must(t, os.RemoveAll(filepath.Join(outside, name)))
 	}
 
 	done := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
-	if want := []string{"edited", "emptied", "lost-with-data"}; !slices.Equal(done.DifferentLinks, want) {
-		t.Errorf("got %v as different, want %v", done.DifferentLinks, want)
-	}
-	for _, name := range done.DifferentLinks {
-		if _, err := os.Readlink(filepath.Join(n.ManifestDir(), name)); err != nil {
-			t.Errorf("the link is not retained: %v", err)
-		}
+	if want := []string{"edited/app.yaml"}; !slices.Equal(done.LeftManifests, want) {
+		t.Errorf("got %v as left unchanged, want %v", done.LeftManifests, want)
 	}
 	for dir, want := range map[string]map[string]string{
-		n.Path(instance.RestoredManifests): {"edited/app.yaml": "monday", "emptied/app.yaml": "monday", "lost-with-data/app.yaml": "monday"},
-		n.ManifestDir() + "/lost":          {"app.yaml": "monday"},
-		outside:                            {"same/app.yaml": "monday", "edited/app.yaml": "friday"},
+		n.Path(instance.RestoredManifests): {"edited/app.yaml": "monday"},
+		outside:                            {"same/app.yaml": "monday", "edited/app.yaml": "friday", "emptied/app.yaml": "monday", "lost/app.yaml": "monday"},
 	} {
 		if diff := cmp.Diff(backuptest.ReadTree(t, dir), want); diff != "" {
 			t.Errorf("%s (-got +want):\n%s", dir, diff)
@@ -173,7 +170,9 @@ func TestRestoreKeepsPermissionsOfManifests(t *testing.T) {
 		}
 	}
 
-	mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
+	source := snapshotOf(n)
+	testkit.Must(t, os.RemoveAll(n.ManifestDir()))
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
 	got := map[string]fileperm.Permissions{}
 	for name := range want {
 		path := filepath.Join(n.ManifestDir(), name)
@@ -205,7 +204,7 @@ func TestRestoreCreatesEmptyDirectoriesButNoneInPlaceOfData(t *testing.T) {
 	testkit.Must(t, os.Symlink(library+"/unmounted", web+"/linked"))
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
-	for name, want := range map[string]bool{"conf.d/caf\xe9": true, "still-empty": true, "db": false, "media": false, "filled": false, "linked": false} {
+	for name, want := range map[string]bool{"conf.d/caf\xe9": true, "still-empty": true, "db": false, "media/library/film": true, "filled/table": true, "linked": false} {
 		if _, err := os.Stat(filepath.Join(web, name)); (err == nil) != want {
 			t.Errorf("%q: got %v, want it to exist: %t", name, err, want)
 		}
@@ -243,24 +242,56 @@ func TestRestoreNamesMissingReadOnlyMounts(t *testing.T) {
 	source := snapshotOf(n)
 	testkit.Must(t, os.Remove(n.ManifestDir()+"/web.yaml"))
 
-	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, []MissingMount{{Path: missing}}) {
-		t.Errorf("got %v, want only %s", got, missing)
+	for _, dryRun := range []bool{true, false} {
+		if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: dryRun}).MissingMounts; !slices.Equal(got, []string{missing}) {
+			t.Errorf("dry run %t: got %v, want only %s", dryRun, got, missing)
+		}
 	}
 }
 
-func TestRestoreNamesItsCopyOfAMissingMount(t *testing.T) {
+func TestManifestsReturnToTheirPlaceOnANewHost(t *testing.T) {
 	lost := filepath.Join(t.TempDir(), "stacks")
-	backuptest.WriteTree(t, lost, map[string]string{"site/index.html": "page"})
+	want := map[string]string{"site/app.yaml": "monday", "site/html/index.html": "page"}
+	backuptest.WriteTree(t, lost, want)
 	n := backuptest.NewNode(t, nodeconfig.Config{ManifestDir: lost})
-	n.Put("deployments/web/site", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "site"},
-		"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v", "readOnly": true}]}],
-		"volumes": [{"name": "v", "hostPath": {"path": "`+lost+`/site"}}]}}}}`)
 	source := snapshotOf(n)
 	testkit.Must(t, os.RemoveAll(lost))
 
-	want := []MissingMount{{Path: lost + "/site", Copy: n.ManifestDir() + "/site"}}
-	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).MissingMounts; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	copied := mustRestore(n, NodeConfig{RootDir: t.TempDir(), Source: source, NewIdentity: true})
+	if dir := copied.Start.ManifestDir; dir != copied.Root+"/manifests" || exists(lost) {
+		t.Errorf("a copy reads %s, or has written to the directory of its original", dir)
+	}
+	start := mustRestore(n, NodeConfig{RootDir: t.TempDir(), Source: source}).Start
+	if diff := cmp.Diff(backuptest.ReadTree(t, lost), want); diff != "" || start.ManifestDir != lost {
+		t.Errorf("the node reads %s; its former directory (-got +want):\n%s", start.ManifestDir, diff)
+	}
+}
+
+// The disk of the manifests was not mounted at the time of the snapshot.
+func TestBackupWithoutManifestDirRemovesNoManifest(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "stacks")
+	n := backuptest.NewNode(t, nodeconfig.Config{ManifestDir: dir})
+	source := snapshotOf(n)
+	backuptest.WriteTree(t, dir, map[string]string{"app.yaml": "friday"})
+
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if !exists(dir + "/app.yaml") {
+		t.Error("the manifest is removed")
+	}
+}
+
+func TestNewHostGetsTheDirectoriesThatPodsWrite(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	dir := n.ManifestDir() + "/db/data"
+	backuptest.WriteTree(t, dir, map[string]string{"table": "monday"})
+	testkit.Must(t, os.Chmod(dir, 0o710))
+	addWriter(n, dir)
+	source := snapshotOf(n)
+	testkit.Must(t, os.RemoveAll(dir))
+
+	mustRestore(n, NodeConfig{RootDir: t.TempDir(), Source: source})
+	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o710 {
+		t.Errorf("got %v, %v; want a directory with its former mode", info, err)
 	}
 }
 
@@ -296,27 +327,37 @@ func TestRestoreLeavesLinkedVolumeBesideManifests(t *testing.T) {
 	}
 }
 
-func TestRestoreMovesNoMountBesideManifests(t *testing.T) {
+func TestRestoreWritesToAMountBesideManifests(t *testing.T) {
 	testenv.Need(t, "root")
 	n := backuptest.NewNode(t, nodeconfig.Config{})
 	disk := n.ManifestDir() + "/app/disk"
 	testkit.Must(t, os.MkdirAll(disk, 0o755))
 	testkit.Must(t, syscall.Mount("tmpfs", disk, "tmpfs", 0, ""))
 	t.Cleanup(func() { testkit.Must(t, syscall.Unmount(disk, 0)) })
-	// The restore prints a command that copies the backup's manifests, so they must have no file of a volume or a trash.
-	addWriter(n, n.ManifestDir()+"/notes")
-	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"notes/todo.yaml": "monday", "app/disk/.holdfast-trash/1/table": "sunday"})
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"app/disk/conf/a": "monday", "app/disk/.holdfast-trash/1/table": "sunday"})
 	source := snapshotOf(n)
 	testkit.Must(t, os.RemoveAll(disk+"/.holdfast-trash"))
-	want := map[string]string{"app/disk/table": "friday", "notes/todo.yaml": "friday", "web.yaml": "friday"}
-	backuptest.WriteTree(t, n.ManifestDir(), want)
+	testkit.Must(t, os.RemoveAll(disk+"/conf"))
+	backuptest.WriteTree(t, n.ManifestDir(), map[string]string{"web.yaml": "friday"})
 
-	start := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Start
-	if diff := cmp.Diff(backuptest.ReadTree(t, n.ManifestDir()), want); diff != "" {
+	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
+	if diff := cmp.Diff(backuptest.ReadTree(t, n.ManifestDir()), map[string]string{"app/disk/conf/a": "monday", "web.yaml": "kind: Pod"}); diff != "" {
 		t.Errorf("the manifest directory (-got +want):\n%s", diff)
 	}
-	if diff := cmp.Diff(backuptest.ReadTree(t, start.RestoredManifests), map[string]string{"web.yaml": "kind: Pod"}); diff != "" {
-		t.Errorf("the backup's manifests (-got +want):\n%s", diff)
+}
+
+func TestRestoreLeavesReadOnlyManifestDir(t *testing.T) {
+	testenv.Need(t, "root")
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	source := snapshotOf(n)
+	dir := n.ManifestDir()
+	testkit.Must(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, ""))
+	t.Cleanup(func() { testkit.Must(t, syscall.Unmount(dir, 0)) })
+	backuptest.WriteTree(t, dir, map[string]string{"web.yaml": "friday", "later.yaml": "friday"})
+	testkit.Must(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+
+	if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).LeftManifests; !slices.Equal(got, []string{"web.yaml"}) {
+		t.Errorf("got %q as left unchanged, want web.yaml", got)
 	}
 }
 
@@ -327,9 +368,12 @@ func TestRestoredManifestDirIsPrivateUnlessItWasShared(t *testing.T) {
 		{present: fileperm.Permissions{UID: 1000, GID: 50, Mode: 0o2770}, want: fileperm.Permissions{UID: 1000, GID: 50, Mode: 0o2770}},
 	} {
 		n := backuptest.NewNode(t, nodeconfig.Config{})
+		testkit.Must(t, os.Chmod(n.ManifestDir(), 0o700))
+		source := snapshotOf(n)
+		testkit.Must(t, os.Remove(n.ManifestDir()+"/web.yaml"))
 		testkit.Must(t, fileperm.Set(n.ManifestDir(), test.present))
 
-		mustRestore(n, NodeConfig{RootDir: n.Root, Source: snapshotOf(n)})
+		mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
 		info, err := os.Stat(n.ManifestDir())
 		testkit.Must(t, err)
 		if got, err := fileperm.Read(n.ManifestDir(), info); err != nil || !cmp.Equal(got, test.want) {
@@ -338,7 +382,7 @@ func TestRestoredManifestDirIsPrivateUnlessItWasShared(t *testing.T) {
 	}
 }
 
-func TestRestoreLeavesLinkedManifestDir(t *testing.T) {
+func TestRestoreEditsLinkedManifestDir(t *testing.T) {
 	n := backuptest.NewNode(t, nodeconfig.Config{})
 	checkout := filepath.Join(t.TempDir(), "checkout")
 	testkit.Must(t, os.Rename(n.ManifestDir(), checkout))
@@ -346,12 +390,11 @@ func TestRestoreLeavesLinkedManifestDir(t *testing.T) {
 	source := snapshotOf(n)
 	backuptest.WriteTree(t, checkout, map[string]string{"web.yaml": "friday"})
 
-	start := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Start
-	if got, _ := os.ReadFile(filepath.Join(n.ManifestDir(), "web.yaml")); string(got) != "friday" {
-		t.Errorf("the node reads %q", got)
-	}
-	if diff := cmp.Diff(backuptest.ReadTree(t, start.RestoredManifests), map[string]string{"web.yaml": "kind: Pod"}); diff != "" {
-		t.Error(diff)
+	aside := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source}).Aside
+	for dir, want := range map[string]string{checkout: "kind: Pod", aside + "/manifests": "friday"} {
+		if diff := cmp.Diff(backuptest.ReadTree(t, dir), map[string]string{"web.yaml": want}); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", dir, diff)
+		}
 	}
 }
 
@@ -377,7 +420,7 @@ func TestRestoreFromStream(t *testing.T) {
 	testkit.Must(t, err)
 	root := t.TempDir()
 	truncated := Source{Source: archive.Source{Input: bytes.NewReader(whole[:len(whole)-4])}}
-	if _, err := Node(t.Context(), NodeConfig{RootDir: root, Source: truncated, Progress: backuptest.Quiet{}}); !errors.Is(err, archive.ErrDamaged) {
+	if _, err := Node(t.Context(), NodeConfig{RootDir: root, Source: truncated, UsedFiles: yamlFiles, Progress: backuptest.Quiet{}}); !errors.Is(err, archive.ErrDamaged) {
 		t.Errorf("without its end: got %v", err)
 	}
 	if _, err := instance.Open(root); !errors.Is(err, instance.ErrNone) {
@@ -429,7 +472,7 @@ func TestRestoreRetainsReclaimPolicy(t *testing.T) {
 	testkit.Must(t, os.WriteFile(database, present.Bytes(), 0o600))
 
 	mustRestore(n, NodeConfig{RootDir: n.Root, Source: source})
-	store, err := nodestate.ReadStore(database, "")
+	store, err := nodeaccess.ReadStore(database, "")
 	testkit.Must(t, err)
 	if len(store.Volumes) != 1 || store.Volumes[0].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
 		t.Errorf("got %v", store.Volumes)

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -27,8 +28,6 @@ type Start struct {
 	Unit systemdunit.Unit
 	// ManifestDir is the directory that the node will read.
 	ManifestDir string
-	// RestoredManifests is the directory with the manifests of the backup.
-	RestoredManifests string
 	// KeyChange is the edit that must precede the start, or zero.
 	KeyChange KeyChange
 }
@@ -64,7 +63,7 @@ func keyChange(cfg nodeconfig.Config, keyFile string) KeyChange {
 //
 // A node that is restored from its own backup retains its current settings, which are newer and name files
 // of this host. Any other node gets the backup's settings as a configuration file, because the original
-// file and flags may not exist here. Such a node reads the default manifest directory.
+// file and flags may not exist here.
 func (r *restoration) stageSettings() error {
 	staged := &instance.Instance{Root: r.stage.Path()}
 	current, _ := nodeconfig.LoadSaved(r.in) // damaged settings are replaced like missing ones
@@ -72,9 +71,9 @@ func (r *restoration) stageSettings() error {
 
 	_, errIdentity := instance.Open(r.in.Root)
 	isInstalled := errIdentity == nil && current.RootDir != ""
-	isSameNode := r.in.ID == r.backup.ID && current.NodeName == r.backup.Node
+	r.isSameNode = isInstalled && r.in.ID == r.backup.ID && current.NodeName == r.backup.Node
 	var err error
-	if isInstalled && isSameNode {
+	if r.isSameNode {
 		err = r.retainSettings(staged, current)
 	} else {
 		err = r.adoptSettings(staged)
@@ -88,7 +87,7 @@ func (r *restoration) stageSettings() error {
 // retainSettings stages the node's current settings in place of the settings of the backup.
 func (r *restoration) retainSettings(staged *instance.Instance, current nodeconfig.Config) error {
 	r.config = current
-	r.done.Start.ManifestDir = current.ManifestDir
+	r.done.Start.ManifestDir = cmp.Or(current.ManifestDir, r.in.ManifestDir())
 	if err := nodeconfig.Save(staged, current); err != nil {
 		return err
 	}
@@ -120,9 +119,12 @@ func (r *restoration) adoptSettings(staged *instance.Instance) error {
 		cfg.Backups, r.done.Substitutions = withCredentialsOf(r.remote.settings, cfg.Backups)
 	}
 
-	cfg.RootDir = root
-	cfg.ManifestDir = r.in.ManifestDir()
+	// The manifests return to where they were, because pods may mount the files next to them.
 	start := &r.done.Start
+	if !r.done.IsCopy && cfg.ManifestDir != "" {
+		start.ManifestDir = rebase(cfg.ManifestDir, cfg.RootDir, root)
+	}
+	cfg.RootDir, cfg.ManifestDir = root, start.ManifestDir
 	start.Config = r.in.Path(restoredConfig)
 	cfg.Invocation = nodeconfig.Invocation{Flags: []string{"--config=" + start.Config}, Dir: "/", Unit: start.Unit}
 

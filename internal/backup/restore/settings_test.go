@@ -19,7 +19,7 @@ func TestRestoredSettings(t *testing.T) {
 	source := snapshotOf(n)
 	restore := func(root string, newIdentity bool) (Start, nodeconfig.Config) {
 		t.Helper()
-		done, err := Node(t.Context(), NodeConfig{RootDir: root, Source: source, NewIdentity: newIdentity, Progress: backuptest.Quiet{}})
+		done, err := Node(t.Context(), NodeConfig{RootDir: root, Source: source, NewIdentity: newIdentity, UsedFiles: yamlFiles, Progress: backuptest.Quiet{}})
 		testkit.Must(t, err)
 		saved, err := nodeconfig.LoadSaved(&instance.Instance{Root: root})
 		testkit.Must(t, err)
@@ -29,10 +29,11 @@ func TestRestoredSettings(t *testing.T) {
 	t.Run("the same node retains its current flags", func(t *testing.T) {
 		current, err := nodeconfig.LoadSaved(n.Instance)
 		testkit.Must(t, err)
-		current.ManifestDir, current.Invocation = "/srv/git", nodeconfig.Invocation{Flags: []string{"--manifest-dir=/srv/git"}, Unit: "holdfast.service"}
+		current.ManifestDir = t.TempDir()
+		current.Invocation = nodeconfig.Invocation{Flags: []string{"--manifest-dir=" + current.ManifestDir}, Unit: "holdfast.service"}
 		testkit.Must(t, nodeconfig.Save(n.Instance, current))
 		start, saved := restore(n.Root, false)
-		if want := (Start{Unit: "holdfast.service", ManifestDir: "/srv/git", RestoredManifests: n.ManifestDir()}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
+		if want := (Start{Unit: "holdfast.service", ManifestDir: current.ManifestDir}); start != want || !slices.Equal(saved.Invocation.Flags, current.Invocation.Flags) {
 			t.Errorf("got %+v with the flags %q, want %+v", start, saved.Invocation.Flags, want)
 		}
 	})

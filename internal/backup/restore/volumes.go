@@ -14,24 +14,6 @@ import (
 var errMustVerify = errors.New("a volume would be changed before the end of the backup is read, because it is a raw device or there is no room for all claims at once: " +
 	"save the backup to a file, which is verified first")
 
-// planVolumes checks that the selected volumes of a backup can be restored along with its store.
-func planVolumes(ctx context.Context, session *claimdata.Session, backup *archive.Reader, claims archive.Selection, options claimdata.PlanOptions) (*claimdata.Plan, error) {
-	var targets []claimdata.Target
-	for _, v := range backup.Volumes {
-		if claims.Has(v.Claim) {
-			targets = append(targets, backup.Target(v))
-		}
-	}
-	plan, err := session.Plan(ctx, targets, options)
-	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
-		return nil, fmt.Errorf("%w: give --keep-volumes to retain it, or --overwrite to replace it by that of the backup", hasData)
-	}
-	if refused, ok := errors.AsType[*claimdata.RefusedError](err); ok {
-		return nil, fmt.Errorf("%w\n%s", refused, excludeHint(refused))
-	}
-	return plan, err
-}
-
 func excludeHint(refused *claimdata.RefusedError) shellword.Remedy {
 	var flags shellword.Line
 	for _, claim := range refused.Claims {

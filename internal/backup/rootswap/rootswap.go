@@ -1,6 +1,6 @@
 // Package rootswap replaces files in a node's root directory, atomically across crashes and power loss. The
-// new files are staged beside the existing ones, and either all or none replace them. The caller holds the
-// lock of the instance.
+// new files are staged beside the existing ones, and either all or none replace them. The edits of the manifest
+// directory are a part of the same commit. The caller holds the lock of the instance.
 package rootswap
 
 import (
@@ -9,20 +9,19 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/backup/inplace"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filetree"
-	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/statefile"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // planVersion is the format version of a plan.
-const planVersion = 1
+const planVersion = 2
 
 // A plan is the content of .restore/plan.json. Writing the plan commits the restore, which the next
 // process completes if necessary. A stage without a plan is garbage.
@@ -32,7 +31,10 @@ type plan struct {
 	Paths []string `json:"paths"`
 	// Aside is the directory that receives the replaced files.
 	Aside string `json:"aside"`
-	// Retain lists what is moved back from Aside.
+	// Edits restore the manifest directory from the stage, wherever that directory is.
+	Edits []inplace.Edit `json:"edits,omitempty"`
+	// Retain lists what is moved back from Aside. Only a plan of version 1, which replaces the manifest directory as a
+	// whole, has it.
 	Retain []string `json:"retain,omitempty"`
 }
 
@@ -41,8 +43,6 @@ type Stage struct {
 	// Root is the node's root directory, and dir is the directory of the stage.
 	Root string
 	dir  string
-	// retained are the paths inside the replaced directories that Commit leaves in place.
-	retained []string
 }
 
 // NewStage returns an empty stage under root, and removes the stage of an uncommitted restore.
@@ -79,6 +79,8 @@ func (s *Stage) Path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir, "new"}, elem...)...)
 }
 
+func (s *Stage) planFile() string { return filepath.Join(s.dir, "plan.json") }
+
 // CopyPresent copies a file of the root directory, if it exists, into the stage. The file then survives the
 // restore.
 func (s *Stage) CopyPresent(path string) error {
@@ -95,15 +97,15 @@ func (s *Stage) CopyPresent(path string) error {
 // Discard removes the stage.
 func (s *Stage) Discard() error { return filetree.Remove(s.dir) }
 
-// Commit replaces paths, relative to the root directory, with their staged versions, and moves the
-// originals to the directory aside. The restore is committed once the plan is written; after a
+// Commit replaces paths, relative to the root directory, with their staged versions, and edits the manifest
+// directory. The originals go to the directory aside. The restore is committed once the plan is written; after a
 // crash, Finish completes it.
-func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) {
-	p := plan{Version: planVersion, Paths: paths, Aside: asideName(s.Root, now), Retain: s.retained}
+func (s *Stage) Commit(paths []string, edits []inplace.Edit, now time.Time) (aside string, err error) {
+	p := plan{Version: planVersion, Paths: paths, Aside: asideName(s.Root, now), Edits: edits}
 	if err := syncTree(s.Path()); err != nil {
 		return "", fmt.Errorf("write the restored files: %w", err)
 	}
-	if err := statefile.SaveIndented(filepath.Join(s.dir, "plan.json"), p, 0o600); err != nil {
+	if err := statefile.SaveIndented(s.planFile(), p, 0o600); err != nil {
 		return "", err
 	}
 	return filepath.Join(s.Root, p.Aside), Finish(s.Root)
@@ -117,7 +119,7 @@ func asideName(root string, now time.Time) string {
 // Finish completes a committed restore of root. It does nothing if there is none.
 func Finish(root string) error {
 	s := stageOf(root)
-	p, err := statefile.Load[plan](filepath.Join(s.dir, "plan.json"), planVersion)
+	p, err := statefile.Load[plan](s.planFile(), planVersion)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -134,6 +136,9 @@ func Finish(root string) error {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
+	if err := inplace.Apply(p.Edits, s.Path(archive.ManifestsName), filepath.Join(root, p.Aside, archive.ManifestsName)); err != nil {
+		return fmt.Errorf("finish the restore: %w; once the cause is removed, the next command or start continues", err)
+	}
 	for _, path := range p.Retain {
 		if err := moveBack(filepath.Join(root, p.Aside, path), filepath.Join(root, path)); err != nil {
 			return fmt.Errorf("finish the restore: %w", err)
@@ -143,8 +148,14 @@ func Finish(root string) error {
 	if err := unfinished.MarkNodeFinished(root); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
-	// The plan is removed only once what it describes is durable.
+	// The plan is removed only once what it describes is durable, and before the files that its edits read.
 	if err := atomicfile.SyncDir(root); err != nil {
+		return fmt.Errorf("finish the restore: %w", err)
+	}
+	if err := os.Remove(s.planFile()); err != nil {
+		return fmt.Errorf("finish the restore: %w", err)
+	}
+	if err := atomicfile.SyncDir(s.dir); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
 	return s.Discard()
@@ -213,22 +224,6 @@ func syncTree(dir string) error {
 		}
 		return atomicfile.SyncDir(path) // It works for regular files too.
 	})
-}
-
-// LeaveInPlace makes Commit retain a path, relative to the root directory, instead of its staged version.
-func (s *Stage) LeaveInPlace(name string) error {
-	if slices.ContainsFunc(s.retained, func(outer string) bool { return fspath.Within(name, outer) }) {
-		return nil
-	}
-	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
-		if info, err := os.Lstat(s.Path(dir)); err == nil && !info.IsDir() {
-			// The backup has a file in place of this directory, so the path is moved aside with the directory.
-			return nil
-		}
-	}
-	s.retained = slices.DeleteFunc(s.retained, func(inner string) bool { return fspath.Below(inner, name) })
-	s.retained = append(s.retained, name)
-	return filetree.Remove(s.Path(name))
 }
 
 func exists(path string) bool {

@@ -7,13 +7,16 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
+	"github.com/holdfast-dev/holdfast/internal/backup/inplace"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 var (
 	before = map[string]string{"etcd/db": "old", "manifests/a.yaml": "old", "manifests/b.yaml": "old", "logs/l": "kept"}
 	staged = map[string]string{"etcd/db": "new", "manifests/a.yaml": "new", "sub/certs/c": "new"}
-	paths  = []string{"etcd", "manifests", "sub/certs"}
+	paths  = []string{"etcd", "sub/certs"}
 	after  = map[string]string{
 		"etcd/db": "new", "manifests/a.yaml": "new", "sub/certs/c": "new", "logs/l": "kept",
 		"replaced-20270102T150405Z/etcd/db": "old", "replaced-20270102T150405Z/manifests/a.yaml": "old",
@@ -22,14 +25,18 @@ var (
 )
 
 func TestCommit(t *testing.T) {
-	root := t.TempDir()
+	root := fspath.Real(t.TempDir())
 	backuptest.WriteTree(t, root, before)
 	s, err := NewStage(root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	backuptest.WriteTree(t, s.Path(), staged)
-	aside, err := s.Commit(paths, backuptest.Created)
+	edits := []inplace.Edit{
+		{Op: inplace.WriteFile, Name: "a.yaml", Path: archive.ExactName(root + "/manifests/a.yaml")},
+		{Op: inplace.Remove, Name: "b.yaml", Path: archive.ExactName(root + "/manifests/b.yaml")},
+	}
+	aside, err := s.Commit(paths, edits, backuptest.Created)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +48,7 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// A restore that is killed at any point is applied completely or not at all.
+// A restore that is killed at any point is applied completely or not at all. The plan is one of version 1.
 func TestKilled(t *testing.T) {
 	rename := func(t *testing.T, root, from, to string) {
 		t.Helper()
@@ -87,6 +94,51 @@ func TestKilled(t *testing.T) {
 		}
 		if diff := cmp.Diff(backuptest.ReadTree(t, root), want); diff != "" {
 			t.Errorf("killed after %d steps:\n%s", killed, diff)
+		}
+	}
+}
+
+// 0.12.0 moved the whole manifest directory aside, and then moved its volumes back.
+func TestPlanOfVersion1MovesDataBack(t *testing.T) {
+	root := t.TempDir()
+	backuptest.WriteTree(t, root, map[string]string{
+		".restore/plan.json":            `{"version": 1, "paths": ["manifests"], "aside": "replaced-1", "retain": ["manifests/db"]}`,
+		".restore/new/manifests/a.yaml": "new", "replaced-1/manifests/a.yaml": "old", "replaced-1/manifests/db/table": "data",
+	})
+	if err := Finish(root); err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]string{"manifests/a.yaml": "new", "manifests/db/table": "data", "replaced-1/manifests/a.yaml": "old"}
+	if diff := cmp.Diff(backuptest.ReadTree(t, root), want); diff != "" {
+		t.Error(diff)
+	}
+}
+
+// An edit fails after the commit, and succeeds at the next start.
+func TestFailedEditIsRepeated(t *testing.T) {
+	root, manifests := t.TempDir(), fspath.Real(t.TempDir())
+	backuptest.WriteTree(t, manifests, map[string]string{"a.yaml": "old"})
+	s, err := NewStage(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	backuptest.WriteTree(t, s.Path(), map[string]string{"manifests/a.yaml": "new"})
+	edits := []inplace.Edit{
+		{Op: inplace.WriteFile, Name: "a.yaml", Path: archive.ExactName(manifests + "/a.yaml")},
+		{Op: inplace.WriteFile, Name: "b.yaml", Path: archive.ExactName(manifests + "/b.yaml")},
+	}
+	aside, err := s.Commit(nil, edits, backuptest.Created)
+	if err == nil {
+		t.Fatal("the commit succeeds without b.yaml")
+	}
+
+	backuptest.WriteTree(t, s.Path(), map[string]string{"manifests/b.yaml": "new"})
+	if err := Finish(root); err != nil {
+		t.Fatal(err)
+	}
+	for dir, want := range map[string]map[string]string{manifests: {"a.yaml": "new", "b.yaml": "new"}, aside: {"manifests/a.yaml": "old"}} {
+		if diff := cmp.Diff(backuptest.ReadTree(t, dir), want); diff != "" {
+			t.Errorf("%s (-got +want):\n%s", dir, diff)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
-	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
+	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/restic"
@@ -136,7 +136,7 @@ func rehearseRestore(ctx context.Context, source archive.Source, dir string) err
 	}
 
 	store := filepath.Join(dir, archive.StoreName)
-	if _, err := nodestate.ReadStore(store, ""); err != nil { // Only the error matters.
+	if _, err := nodeaccess.ReadStore(store, ""); err != nil { // Only the error matters.
 		return err
 	}
 	return etcdstore.Restore(ctx, filepath.Join(dir, "etcd"), store, time.Now(), slog.New(slog.DiscardHandler))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -39,8 +38,7 @@ type outcome struct {
 	gap coverage.GapKind
 	// skipped is the reason why no run can store the part.
 	skipped string
-	// fullRead is as in [offsite.Part].
-	fullRead int64
+	offsite.Reading
 }
 
 // A batch is the outcomes of some parts, which no other run stores until the batch is released. So an
@@ -99,14 +97,13 @@ type commit struct {
 
 // assemble reads the state, and accounts for all data of the node in its index.
 func (c *commit) assemble(ctx context.Context, store string) (err error) {
-	c.state, err = nodestate.Read(ctx, c.Node, c.Gate, store, nodestate.Options{UsedFiles: c.UsedFiles, HostUsage: c.HostUsage})
+	c.state, err = nodestate.Read(ctx, c.Access, store, nodestate.Options{UsedFiles: c.UsedFiles, HasBackup: c.hasBackup(c.content)})
 	if err != nil {
 		return err
 	}
 	c.addKey()
 
-	objects := c.state.Objects
-	covered := c.coverageOf(objects, c.state.Host, c.content)
+	objects, covered := c.state.Objects, c.state.Coverage
 	for _, t := range covered.Targets {
 		if err := c.addVolume(ctx, t); err != nil {
 			return err
@@ -121,7 +118,7 @@ func (c *commit) assemble(ctx context.Context, store string) (err error) {
 		}
 	}
 	named := sets.New[string]()
-	for _, v := range c.state.Host.Unmet(c.Settings.Backups.HostPaths) {
+	for _, v := range c.state.Host.Unmet(c.Settings.Backups) {
 		// A path that no backup has had is left out, so that a user's template does not change the backup.
 		if _, _, hadBackup := c.content.LastWith(c.Node.ID, v.Path, ""); hadBackup && !named.Has(v.Path) && !c.state.Index.Has(v.Path) {
 			named.Insert(v.Path)
@@ -179,7 +176,7 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 			status.Failure = o.failure
 			status.Gap = o.gap
 			status.Skipped = o.skipped
-			status.FullRead = o.fullRead
+			status.Reading = o.Reading
 			return status, &o
 		}
 	}
@@ -192,7 +189,7 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 			}
 			status.Failure = p.Failure
 			status.Skipped = p.Skipped
-			status.FullRead = p.FullRead
+			status.Reading = p.Reading
 			status.Waiting = cmp.Or(p.Waiting, status.Waiting)
 		}
 	}
@@ -202,13 +199,11 @@ func (c *commit) statusOf(name, uid string) (_ offsite.Part, _ *outcome) {
 func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 	if t.IsExcluded() {
 		c.omit(t.Omissions()...)
-		if filepath.IsAbs(t.Claim) {
-			c.parts = append(c.parts, c.statusOfExcluded(t))
-		}
+		c.parts = append(c.parts, c.statusOfExcluded(t))
 		return nil
 	}
 	status, o := c.statusOf(t.Claim, string(t.ClaimUID))
-	status.Mode = t.Mode
+	status.Mode, status.Source = t.Mode, t.Source
 	status.New = t.IsNew() && (o == nil || o.ResticSnapshot == "" || o.Volume.Length == 0)
 	if status.Gap != "" {
 		status.Mode = offsite.ModeNone
@@ -234,16 +229,22 @@ func (c *commit) addVolume(ctx context.Context, t coverage.Target) error {
 	return nil
 }
 
-// statusOfExcluded returns the status of an excluded host directory. If a directory above it has its files, the
-// mode and the time are those of that directory. Targets are sorted, so that directory has been added already.
+// statusOfExcluded returns the status of an excluded volume, whose time is that of its last backup. If a directory above
+// it has its files, the status is that directory's. Targets are sorted, so that directory has been added already.
 func (c *commit) statusOfExcluded(t coverage.Target) offsite.Part {
+	status := offsite.Part{Name: t.Claim, UID: string(t.ClaimUID), Mode: t.Mode, Source: t.Source}
+	for _, p := range c.previous {
+		if p.Name == status.Name && p.UID == status.UID {
+			status.Time = p.Time
+		}
+	}
 	outer := c.state.Index.Enclosing(t.Claim)
 	for _, p := range c.parts {
 		if p.Name == outer {
-			return offsite.Part{Name: t.Claim, Mode: p.Mode, Time: p.Time}
+			status.Mode, status.Source, status.Time = p.Mode, p.Source, p.Time
 		}
 	}
-	return offsite.Part{Name: t.Claim, Mode: t.Mode}
+	return status
 }
 
 func (c *commit) addImages(ctx context.Context) {

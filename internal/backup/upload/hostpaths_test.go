@@ -143,10 +143,8 @@ func TestMediaLibraryWaitsForAChoice(t *testing.T) {
 	h.wantBackedUp("first", db, config)
 	h.wantBackedUp("", films)
 	h.wantOmissions(films)
-	for _, want := range []string{"Deployment web/films", "backup.holdfast.dev/v: live", "backup.holdfast.dev/v: exclude"} {
-		if hint := h.part(films).Failure.Hint; !strings.Contains(string(hint), want) {
-			t.Errorf("the remedy %q does not have %q", hint, want)
-		}
+	if hint, want := h.part(films).Failure.Hint, films+" a mode in backups.paths"; !strings.Contains(string(hint), want) {
+		t.Errorf("the remedy %q does not have %q", hint, want)
 	}
 
 	h.AddWorkload("films", films, "exclude")
@@ -164,6 +162,23 @@ func TestMediaLibraryWaitsForAChoice(t *testing.T) {
 	h.backUp()
 	h.wantBackedUp("first", config)
 	h.wantOmissions(config)
+}
+
+func TestListedPathOverridesAnnotations(t *testing.T) {
+	h := newHost(t)
+	data, torrents := h.addTemplate("data", "live"), h.addTemplate("other", "exclude")
+	photos := data + "/photos"
+	h.WriteNote("first", photos)
+	h.Configure(func(c *nodeconfig.Config) {
+		c.Backups.Paths = nodeconfig.PathModes{data: "exclude", photos: "live", torrents: "consistent", h.Dir(db): "exclude"}
+	})
+	h.backUp()
+	h.wantBackedUp("first", photos, torrents)
+	h.wantBackedUp("", data, db)
+	h.wantOmissions()
+	if got := h.part(photos); got.Mode != "live" || got.Source.Listed != photos {
+		t.Errorf("got the status %+v, want the mode live from the configuration", got)
+	}
 }
 
 func TestLibraryThatIsFilledLaterWaitsToo(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
-	"github.com/holdfast-dev/holdfast/internal/backup/nodestate"
 	"github.com/holdfast-dev/holdfast/internal/backup/offsite"
 	"github.com/holdfast-dev/holdfast/internal/backup/repository"
 	"github.com/holdfast-dev/holdfast/internal/backup/unfinished"
@@ -36,7 +35,7 @@ func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) 
 	if err != nil {
 		return err
 	}
-	for _, w := range u.store.Host.Warnings(u.Settings.Backups.HostPaths) {
+	for _, w := range u.store.Host.Warnings(u.Settings.Backups) {
 		u.Progress.Step(fmt.Sprintf("Warning: %s: %q: %s: %s", w.Object, w.Field, w.Message, w.Hint))
 	}
 	// A full disk must not fail a backup to another disk.
@@ -96,13 +95,14 @@ type volumeUpload struct {
 }
 
 func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) error {
-	objects := nodestate.ObjectsOf(u.store)
+	objects := nodeaccess.ObjectsOf(u.store)
 	u.session.SetObjects(objects)
 
-	targets := u.coverageOf(objects, u.store.Host, u.catalog.Load()).Targets
-	overflow := crowdedOut(targets)
-	var all, readable []*claimdata.Volume
-	for _, t := range targets {
+	covered := u.CoverageOf(objects, u.store.Host, u.hasBackup(u.catalog.Load()))
+	overflow := crowdedOut(covered.Targets)
+	var all []*claimdata.Volume
+	var readable []coverage.Target
+	for _, t := range covered.Targets {
 		all = append(all, t.Volume)
 		if t.IsExcluded() {
 			continue
@@ -121,9 +121,12 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 			o.gap = gap.Kind
 			o.failure = offsite.PartOfGap(gap).Failure
 		case err == nil:
+			if t.IsLarge() {
+				o.Large = t.Length
+			}
 			u.modes[t.Claim] = t.Mode
 			u.outcomes[t.Claim] = o
-			readable = append(readable, t.Volume)
+			readable = append(readable, t)
 			continue
 		case errors.Is(err, claimdata.ErrNoData) && t.ClaimUID != "":
 			o.skipped = err.Error()
@@ -137,7 +140,7 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 		u.Progress.Step(fmt.Sprintf("Warning: cannot clean up after an earlier backup: %v", err))
 	}
 
-	pending := u.groups(ctx, readable)
+	pending := u.groups(ctx, u.joinTrees(ctx, covered, readable, batches))
 	for len(pending) > 0 {
 		// A pod can make restic stall for minutes on each of its claims. So after one failure, the other groups of that
 		// namespace are stored last.
@@ -147,7 +150,9 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 
 		var ids []string
 		for _, v := range group {
-			ids = append(ids, v.ID())
+			for _, member := range members(v) {
+				ids = append(ids, member.ID())
+			}
 		}
 		if err := u.storeBatch(ctx, ids, batches, func() ([]outcome, error) { return u.storeGroup(ctx, group) }); err != nil {
 			return err
@@ -156,14 +161,45 @@ func (u *volumeUpload) storeVolumes(ctx context.Context, batches chan<- batch) e
 	return nil
 }
 
-// coverageOf returns what a run to a repository with that content covers.
-func (u *job) coverageOf(objects claimdata.Objects, usage coverage.HostUsage, content *catalog.Catalog) coverage.Coverage {
+// joinTrees returns the volumes to store of surveyed targets. The directories of a tree share one restic snapshot.
+func (u *volumeUpload) joinTrees(ctx context.Context, covered coverage.Coverage, targets []coverage.Target, batches chan<- batch) (volumes []*claimdata.Volume) {
+	failed := sets.New[string]()
+	for _, tree := range covered.Trees(targets) {
+		tree.Join()
+		_, err := u.session.Survey(ctx, tree.Outer.Volume)
+		for _, v := range members(tree.Outer.Volume) {
+			o := u.outcomes[v.Claim]
+			if tree.Mode != u.modes[v.Claim] {
+				u.modes[v.Claim], o.TreeMode = tree.Mode, tree.Mode
+			}
+			if err != nil {
+				failed.Insert(v.Claim)
+				o.failure = repository.FailureOf(err, u.Node)
+				batches <- batch{outcomes: []outcome{*o}}
+			}
+		}
+	}
+	for _, t := range targets {
+		if t.Relative == "" && !failed.Has(t.Claim) {
+			volumes = append(volumes, t.Volume)
+		}
+	}
+	return volumes
+}
+
+// members returns a volume, and the directories that are stored in its tree.
+func members(v *claimdata.Volume) []*claimdata.Volume {
+	return append([]*claimdata.Volume{v}, v.Inner...)
+}
+
+// hasBackup returns [coverage.Host.HasBackup] for a repository with that content.
+func (u *job) hasBackup(content *catalog.Catalog) func(dir string) bool {
 	copies, parts := offsite.LoadCopies(u.Node), offsite.LoadStatus(u.Node, u.Settings.Backups.Repository).Parts
-	return u.CoverageOf(objects, usage, func(dir string) bool {
+	return func(dir string) bool {
 		_, _, isInRepository := content.LastWith(u.Node.ID, dir, "")
 		wasEmpty := slices.ContainsFunc(parts, func(p offsite.Part) bool { return p.Name == dir && p.New })
 		return (isInRepository && !wasEmpty) || !copies[dir].IsZero()
-	})
+	}
 }
 
 func partOf(t coverage.Target) archive.Part {
@@ -271,13 +307,20 @@ func (u *volumeUpload) storeGroup(ctx context.Context, group []*claimdata.Volume
 			u.samples = append(u.samples, sample{v, stored[i]})
 		}
 		if !isLive && u.session.NeedsFullRead(ctx, v) {
-			o.fullRead = v.Usage.Space
+			o.FullRead = v.Usage.Space
 		}
-		if o.fullRead > 0 && errors.Is(err, claimdata.ErrNoSpace) {
+		if o.FullRead > 0 && errors.Is(err, claimdata.ErrNoSpace) {
 			// The usual remedy, the mode frozen, would stop the pods until all of the volume is read, in each run.
 			o.failure.Hint = "on its filesystem, each backup copies all files: free that much space; or, " + offsite.FullReadHint(v.ClaimUID != "")
 		}
 		outcomes = append(outcomes, o)
+
+		for _, inner := range v.Inner {
+			shared := *u.outcomes[inner.Claim]
+			shared.ResticSnapshot, shared.Time, shared.failure = o.ResticSnapshot, o.Time, o.failure
+			shared.Origin = originOf(inner, shared.omitted, u.store.Restored)
+			outcomes = append(outcomes, shared)
+		}
 	}
 	return outcomes, nil
 }
@@ -330,6 +373,9 @@ func originOf(v *claimdata.Volume, omitted []claimdata.Omission, storeRestored s
 		if o.IsMount {
 			fmt.Fprintln(digest, o.Path)
 		}
+	}
+	if v.Relative != "" && v.Length == 0 {
+		fmt.Fprintln(digest, catalog.EmptyTag) // The snapshot of its tree has no such tag.
 	}
 	return fmt.Sprintf("%.4x", digest.Sum(nil))
 }

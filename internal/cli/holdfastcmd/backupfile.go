@@ -84,7 +84,7 @@ func printIndex(w io.Writer, index archive.Index, format cli.Format) error {
 			headers = headers[:4]
 		}
 		grid := cli.NewGrid(w, headers...)
-		for _, v := range index.Volumes {
+		for _, v := range index.AllVolumes() {
 			cells := []any{v.Claim, string(v.Kind), cli.Size(uint64(v.Usage.Space)), v.Usage.Files, v.Path}
 			grid.Row(cells[:len(headers)]...)
 		}

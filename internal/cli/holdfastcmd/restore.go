@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 )
 
@@ -62,7 +63,9 @@ func newRestore(g *global) *cobra.Command {
 		Long: `Restores a backup or a snapshot into an empty root directory, or over the state
 of a stopped node. With "-", it is read from standard input. Nothing is changed
 until the archive is verified and every claim is checked; --dry-run stops there.
-The replaced files are moved to replaced-TIME in the root directory.
+The manifests are restored where they are. Other files next to them are restored
+only if they are missing, or with --overwrite. The replaced files are moved to
+replaced-TIME in the root directory.
 
 --repository and --password-file restore a scheduled backup on any host: the
 latest, or with --at an earlier one. On a node that has the repository in its
@@ -326,6 +329,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		NewIdentity: f.newIdentity,
 		Exclude:     exclude,
 		DryRun:      f.dryRun,
+		UsedFiles:   inspect.UsedFiles,
 		Confirm:     f.confirm,
 		Progress:    out,
 	}
@@ -347,12 +351,11 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, file := range done.MissingFiles {
 		out.Step(fmt.Sprintf("Not in the backup: %s, which %s names: put your copy there before you start the node", file.Where, file.What))
 	}
-	for _, mount := range done.MissingMounts {
-		remedy := "put your copy there"
-		if mount.Copy != "" {
-			remedy = "copy it from " + mount.Copy
-		}
-		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: %s before you start the node", mount.Path, remedy))
+	for _, path := range done.MissingMounts {
+		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: put your copy there before you start the node", path))
+	}
+	if len(done.LeftManifests) > 0 {
+		out.Step(fmt.Sprintf("Not restored: these differ from the backup, and are left unchanged in %s: %s", done.Start.ManifestDir, brief.List(done.LeftManifests, ", ")))
 	}
 	if len(done.Accounts) > 0 {
 		out.Step("These accounts have access to the restored node: " + strings.Join(done.Accounts, ", ") +
@@ -485,22 +488,11 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
 
-	start := done.Start
-	original := &instance.Instance{Root: index.RootDir}
-	switch {
-	case start.ManifestDir != start.RestoredManifests:
-		fmt.Fprintf(out, "It reads its manifests from %s, which is unchanged. Those of the backup are in %s.\n", start.ManifestDir, start.RestoredManifests)
-		if start.ManifestDir == in.ManifestDir() {
-			command := copycmd.Copy{From: start.RestoredManifests, As: fspath.Real(start.ManifestDir)}.Command()
-			fmt.Fprintf(out, "If %s lacks the manifests of an application, the node removes that application when it starts.\n", start.ManifestDir)
-			fmt.Fprintf(out, "To copy the backup's manifests there, over any files of the same names, run: %s\n", command)
-		}
-	case index.ManifestDir != original.ManifestDir():
-		fmt.Fprintf(out, "Its manifests came from %s and are in %s now.\n", index.ManifestDir, in.ManifestDir())
+	if len(done.LeftManifests) > 0 {
+		fmt.Fprintf(out, "The backup's versions of the files that were left unchanged are in %s.\n", in.Path(instance.RestoredManifests))
 	}
-	for _, link := range done.DifferentLinks {
-		fmt.Fprintf(out, "%s is a symlink, so the restore has not written to its target, which is missing or differs from the backup.\n", filepath.Join(in.ManifestDir(), link))
-		fmt.Fprintf(out, "To run the backup's version, copy it from %s before you start the node.\n", in.Path(instance.RestoredManifests, link))
+	if dir := done.Start.ManifestDir; dir != in.ManifestDir() || dir != index.ManifestDir {
+		fmt.Fprintf(out, "Its manifests are in %s.\n", dir)
 	}
 	for _, pool := range done.Inherited {
 		fmt.Fprintf(out, "The volumes in %s have survived, and are this node's now.\n", pool)

@@ -120,7 +120,11 @@ func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
 func printVolumeBackups(w io.Writer, volumes []control.VolumeBackup, now time.Time) error {
 	grid := cli.NewGrid(w, "backup of", "last good", "how")
 	for _, v := range volumes {
-		grid.Row(v.Name, ago(v.Last, now), v.Mode)
+		how := v.Mode
+		if v.Source != "" {
+			how += " (" + v.Source + ")"
+		}
+		grid.Row(v.Name, ago(v.Last, now), how)
 	}
 	return grid.Flush()
 }

@@ -4,16 +4,19 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
 // List returns the volumes of a pod or a template that concern backups: those that it can write to, and those for
-// which it has an annotation. It leaves [Volume.Excluded] empty.
+// which it has an annotation. It leaves [Volume.Excluded] and [Volume.Created] empty.
 func List(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume) {
 	writable := mountedWritable(spec)
 	for _, v := range spec.Volumes {
@@ -29,8 +32,8 @@ func List(annotations map[string]string, spec corev1.PodSpec) (volumes []Volume)
 	return volumes
 }
 
-// Of is [List] with the excluded paths of each volume. Their number can grow with the square of the number of
-// volumes, so the pod's author must be trusted with the host.
+// Of is [List] with the excluded and the created paths of each volume. Their number can grow with the square of the
+// number of volumes, so the pod's author must be trusted with the host.
 func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
 	volumes := List(annotations, spec)
 	for i, outer := range volumes {
@@ -41,8 +44,29 @@ func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
 			}
 		}
 		volumes[i].Excluded = strings.Join(excluded, "\n")
+		volumes[i].Created = strings.Join(createdDirs(spec, outer.Name), "\n")
 	}
 	return volumes
+}
+
+// createdDirs returns the paths for [Volume.Created]. A pod waits for a volume of any other type.
+func createdDirs(spec corev1.PodSpec, volume string) []string {
+	isCreated := slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
+		if v.Name != volume || v.HostPath == nil {
+			return false
+		}
+		kind := ptr.Deref(v.HostPath.Type, corev1.HostPathUnset)
+		return kind == corev1.HostPathUnset || kind == corev1.HostPathDirectoryOrCreate
+	})
+	dirs := sets.New[string]()
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		for _, mount := range c.VolumeMounts {
+			if isCreated && mount.Name == volume && !mount.ReadOnly {
+				dirs.Insert(".", path.Clean(mount.SubPath))
+			}
+		}
+	}
+	return sets.List(dirs)
 }
 
 // OfChart is [Of] for a pod of a HelmChart with some annotations, which override the pod's own. Many charts have no
@@ -83,6 +107,11 @@ func ReadOnly(spec corev1.PodSpec) (paths []string) {
 func (v Volume) IsNFS() bool { return strings.HasPrefix(v.Path, "nfs://") }
 
 // ExcludedPaths returns the paths in Excluded.
-func (v Volume) ExcludedPaths() []string {
-	return strings.FieldsFunc(v.Excluded, func(r rune) bool { return r == '\n' })
+func (v Volume) ExcludedPaths() []string { return lines(v.Excluded) }
+
+// CreatedPaths returns the paths in Created.
+func (v Volume) CreatedPaths() []string { return lines(v.Created) }
+
+func lines(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == '\n' })
 }

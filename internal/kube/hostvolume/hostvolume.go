@@ -19,13 +19,17 @@ type Volume struct {
 	Mode string `json:"mode"`
 	// Excluded has the relative paths of the volumes inside this one that the same pod excludes, one on each line.
 	Excluded string `json:"excluded,omitempty"`
+	// Created has the relative paths of the directories that a start of the pod creates for root if they are missing,
+	// one on each line: "." for the volume itself, and its subPaths.
+	Created string `json:"created,omitempty"`
 	// ByChart is set if Mode is the annotation of the pod's HelmChart, which no object of the API has.
 	ByChart bool `json:"byChart,omitempty"`
 }
 
 // Compare orders volumes by their paths, and then by their other fields.
 func Compare(a, b Volume) int {
-	return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Excluded, b.Excluded))
+	return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Mode, b.Mode),
+		cmp.Compare(a.Excluded, b.Excluded), cmp.Compare(a.Created, b.Created))
 }
 
 // ClassOf returns the class of a hostPath volume. A type that only a device or a socket can have overrides the path.

@@ -16,6 +16,8 @@ const (
 	BackupRetentionFailed Code = "BackupRetentionFailed"
 	// BackupNotIncremental means that each scheduled backup freezes a large volume's pods while it reads all of the volume, because the filesystem does not show which files have changed.
 	BackupNotIncremental Code = "BackupNotIncremental"
+	// BackupLarge means that scheduled backups include a volume of more than 10 GiB for which you have chosen no mode.
+	BackupLarge Code = "BackupLarge"
 	// NoBackup means that claims or host directories have contained data for a day, and have had no backup of any kind for a week.
 	NoBackup Code = "NoBackup"
 	// HostPathNotBackedUp means that scheduled backups omit a path of the host until you include or exclude it, or a directory's backup annotation has no effect.

@@ -12,6 +12,7 @@ var knownCodes = []Code{
 	BackupCheckFailed,
 	BackupFailed,
 	BackupIncomplete,
+	BackupLarge,
 	BackupNotIncremental,
 	BackupOverdue,
 	BackupRetentionFailed,

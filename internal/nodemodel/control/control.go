@@ -82,9 +82,11 @@ type Backups struct {
 
 // A VolumeBackup is the last good backup of a claim or a host directory.
 type VolumeBackup struct {
-	Name string    `json:"name"` // NAMESPACE/NAME, or an absolute path
-	Mode string    `json:"mode"` // consistent, frozen, live or exclude; none for a path that backups omit
-	Last time.Time `json:"last,omitzero"`
+	Name string `json:"name"` // NAMESPACE/NAME, or an absolute path
+	Mode string `json:"mode"` // consistent, frozen, live or exclude; none for a path that backups omit
+	// Source says where the mode comes from, such as "backups.paths: /data". It is empty for the default.
+	Source string    `json:"source,omitempty"`
+	Last   time.Time `json:"last,omitzero"`
 }
 
 // A PastProblem is a problem that has ended, as it was when it was most severe.

@@ -46,7 +46,7 @@ var layout = []entry{
 
 	// A backup has a snapshot of the store, and the manifest directory wherever that is configured to be.
 	{"etcd", backupSpecial, restoreReplaces, uninstallRemovesTree},
-	{"manifests", backupSpecial, restoreReplaces, uninstallRetains},
+	{"manifests", backupSpecial, restoreEdits, uninstallRetains},
 	// Only a scheduled backup has the key. The backups that outlive an uninstall need the key too.
 	{KeyFile, backupSpecial, restoreReplaces, uninstallRetains},
 
@@ -116,6 +116,7 @@ type restoreRule int
 const (
 	restoreIgnores        restoreRule = iota + 1
 	restoreReplaces                   // The entry is moved aside, if the restore has staged a replacement.
+	restoreEdits                      // Single files in the entry are replaced, because it may also have data.
 	restorePrefersPresent             // The present file, if there is one, overrides the file in the backup.
 	restoreDrops                      // The restored node has no such file.
 )

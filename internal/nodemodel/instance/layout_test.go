@@ -34,7 +34,7 @@ func TestLayoutIsConsistent(t *testing.T) {
 			t.Errorf("%s is listed twice", e.path)
 		}
 		isArchived := e.backup == backupCopies || e.backup == backupSpecial
-		if isArchived && e.restore != restoreReplaces {
+		if isArchived && e.restore != restoreReplaces && e.restore != restoreEdits {
 			t.Errorf("%s is backed up, but not restored", e.path)
 		}
 

@@ -36,6 +36,9 @@ type Backups struct {
 	AppendOnly bool `json:"appendOnly,omitempty"`
 	// UploadLimit is in bytes a second; 0 is no limit. Default 10Mi, and no limit for a directory.
 	UploadLimit *resource.Quantity `json:"uploadLimit,omitempty"`
+	// Paths gives a mode to everything below each of its paths, whatever the annotations say. It also applies to backup
+	// files, so it needs no Repository.
+	Paths PathModes `json:"paths,omitempty"`
 	// HostPaths are directories of the host that are backed up too, without a freeze.
 	HostPaths []string `json:"hostPaths,omitempty"`
 	// WarnIfNone is whether a node without Repository warns of claims that have had no backup for a
@@ -116,14 +119,14 @@ func CheckRepository(address string) error {
 func (c Config) checkBackups() error {
 	b := c.Backups
 	if !b.IsSet() {
-		// Only warnIfNone has an effect without a repository.
-		if !reflect.DeepEqual(b, Backups{WarnIfNone: b.WarnIfNone}) {
+		// Only paths and warnIfNone have an effect without a repository.
+		if !reflect.DeepEqual(b, Backups{Paths: b.Paths, WarnIfNone: b.WarnIfNone}) {
 			return fielderror.Clausef("backups.repository", "is missing, and the other settings of backups have no effect without it")
 		}
-		return nil
+		return b.Paths.check()
 	}
 
-	var errs []error
+	errs := []error{b.Paths.check()}
 	if err := CheckRepository(b.Repository); err != nil {
 		errs = append(errs, fielderror.Errorf("backups.repository", "%w", err))
 	}
@@ -148,10 +151,9 @@ func (c Config) checkBackups() error {
 		errs = append(errs, fielderror.Errorf("backups.uploadLimit", "%s: want bytes a second, at least 1Ki, or 0 for no limit", b.UploadLimit))
 	}
 	for i, path := range b.HostPaths {
-		isCanonical := filepath.IsAbs(path) && path == filepath.Clean(path)
 		switch {
-		case !isCanonical || path == "/":
-			errs = append(errs, fielderror.Errorf(fmt.Sprintf("backups.hostPaths[%d]", i), "%q: want an absolute path below /, without a slash at its end", path))
+		case !isCanonicalPath(path):
+			errs = append(errs, fielderror.Errorf(fmt.Sprintf("backups.hostPaths[%d]", i), "%q: "+wantCanonicalPath, path))
 		case slices.Contains(b.HostPaths[:i], path):
 			errs = append(errs, fielderror.Errorf(fmt.Sprintf("backups.hostPaths[%d]", i), "%q is listed twice", path))
 		}

@@ -40,6 +40,9 @@ func (h Host) MountPoint(path string) (point string, isDisk bool) {
 	return m.Mountpoint, mounttable.StoresData(m)
 }
 
+// Mounts returns the host's mounts.
+func (h Host) Mounts() mounttable.Table { return h.gate.mounts() }
+
 // Real returns a path without symlinks, as far as they are on this host.
 func (h Host) Real(path string) string { return h.gate.mounts().Resolve(path) }
 

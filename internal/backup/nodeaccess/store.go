@@ -1,4 +1,4 @@
-package nodestate
+package nodeaccess
 
 import (
 	"github.com/holdfast-dev/holdfast/internal/backup/storefile"
