@@ -35,6 +35,7 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 
 	in := cfg.Instance
 	report := cfg.Status.Reporter("network policies", health.Node(cfg.Node.NodeName))
+	reportGuard := cfg.Status.Reporter("guard of network policies", health.Node(cfg.Node.NodeName))
 	enforcer, err := netpolicy.New(netpolicy.Config{
 		ID:           in.ID,
 		Bridge:       in.Bridge(),
@@ -46,6 +47,7 @@ func newEnforcer(cfg ServicesConfig, client kubernetes.Interface) (*netpolicy.En
 		Runtime:      runtimeapi.NewRuntimeServiceClient(runtime),
 		PortOf:       cfg.PortOf,
 		Report:       func(err error) { report(policyProblems(err)) },
+		ReportGuard:  func(err error) { reportGuard(guardProblems(err)) },
 		Log:          cfg.Log.With("component", "netpolicy"),
 	})
 	return enforcer, runtime, err
@@ -59,7 +61,19 @@ func policyProblems(err error) []health.Problem {
 		Code:     health.NetworkPolicyFailed,
 		Severity: health.Error,
 		Message:  "cannot enforce NetworkPolicies, so the pods that they select do not start: " + err.Error(),
-		Hint:     "enforcement needs a running containerd, and br_netfilter and the bridge family of nf_tables in the kernel; to run pods without isolation, set network.enforcePolicies to false",
+		Hint:     "enforcement needs a running containerd, and br_netfilter and nf_tables in the kernel; to run pods without isolation, set network.enforcePolicies to false",
+	}}
+}
+
+func guardProblems(err error) []health.Problem {
+	if err == nil {
+		return nil
+	}
+	return []health.Problem{{
+		Code:     health.NetworkPolicyUnguarded,
+		Severity: health.Warning,
+		Message:  "NetworkPolicies are enforced, but a container with NET_RAW can evade them by sending from another pod's address: " + err.Error(),
+		Hint:     "use a kernel that has the bridge or the netdev family of nf_tables, or drop the capabilities NET_RAW and NET_ADMIN in all pods",
 	}}
 }
 

@@ -3,7 +3,7 @@
 // The rules are in one nftables table, "inet holdfast-ID", drawn in render.go. A packet must pass
 // every table, so no rule of the host's firewall overrides them, and they apply while the agent is
 // stopped. Each change replaces them all atomically. Policies have no limit of size. A second table,
-// "bridge holdfast-ID", keeps pods from using each other's addresses; see guard.go.
+// of the family bridge or netdev, keeps pods from using each other's addresses; see guard.go.
 //
 //	policies ── API, manifest directory ─┐
 //	labels ──── API ─────────────────────┼─► plan ─► table

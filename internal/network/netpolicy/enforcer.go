@@ -37,7 +37,9 @@ type Config struct {
 	PortOf func(sandboxID string) string
 	// Report receives the reason why the policies are not applied, or nil once they are.
 	Report func(error)
-	Log    *slog.Logger
+	// ReportGuard receives the reason why a pod can use another pod's address, or nil.
+	ReportGuard func(error)
+	Log         *slog.Logger
 }
 
 // An Enforcer syncs the kernel's rules with the NetworkPolicies. Its methods may be called
@@ -211,6 +213,7 @@ func (e *Enforcer) sync(ctx context.Context, dns netip.AddrPort) (err error) {
 func (e *Enforcer) stopSession() {
 	if e.session != nil {
 		e.session.stop()
+		e.cfg.ReportGuard(nil)
 		e.session = nil
 	}
 }

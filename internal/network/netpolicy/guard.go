@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A guard is the desired state of the table of the family bridge. Policies identify a pod by its address, but a
+// A guard is the desired state of a table of the family bridge or netdev. Policies identify a pod by its address, but a
 // container with NET_RAW, a default capability, can send from any address. So the guard drops a pod's packets
 // whose source is another address of the pod subnets. Other sources pass, because a VPN pod routes them.
 //
-// Only that family sees the port through which a packet has entered the bridge.
+// Only those families see the port through which a packet has entered the bridge.
 type guard struct {
 	subnets []netip.Prefix
 	// senders are sorted by port.
@@ -46,9 +46,16 @@ func newGuard(subnets []netip.Prefix, sandboxes map[string]*sandbox) guard {
 }
 
 func (g guard) render(c *content) {
-	c.addBaseChain(chainPrerouting, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(bridgeFilterPriority))
 	sources := c.addChain("sources")
-	c.add(chainPrerouting, "revision "+c.revision, c.matchSenders(g.senders), jump(sources))
+	if c.table.Family == nftables.TableFamilyNetdev {
+		for _, s := range g.senders {
+			c.addBaseChain(s.port, nftables.ChainHookIngress, nftables.ChainPriorityFilter).Device = s.port
+			c.add(s.port, "revision "+c.revision, jump(sources))
+		}
+	} else {
+		c.addBaseChain(chainPrerouting, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(bridgeFilterPriority))
+		c.add(chainPrerouting, "revision "+c.revision, c.matchSenders(g.senders), jump(sources))
+	}
 
 	// br_netfilter lets a frame with a VLAN tag bypass the policies, and its receiver ignores a tag with the ID 0.
 	for _, tag := range []uint16{unix.ETH_P_8021Q, unix.ETH_P_8021AD} {

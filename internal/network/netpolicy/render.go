@@ -51,10 +51,17 @@ func (c *content) suffix() string { return "-" + c.revision }
 // owns reports whether a set or a regular chain belongs to the revision.
 func (c *content) owns(name string) bool { return strings.HasSuffix(name, c.suffix()) }
 
-func (c *content) addBaseChain(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority) {
-	c.base = append(c.base, &nftables.Chain{
+// uses reports whether the revision needs a set or a chain. Base chains are shared with other revisions.
+func (c *content) uses(name string) bool {
+	return c.owns(name) || slices.ContainsFunc(c.base, func(chain *nftables.Chain) bool { return chain.Name == name })
+}
+
+func (c *content) addBaseChain(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority) *nftables.Chain {
+	chain := &nftables.Chain{
 		Table: c.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: priority, Policy: new(nftables.ChainPolicyAccept),
-	})
+	}
+	c.base = append(c.base, chain)
+	return chain
 }
 
 // addChain adds a regular chain, and returns its full name.

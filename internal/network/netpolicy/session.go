@@ -34,8 +34,9 @@ type session struct {
 	hostChanged <-chan struct{}
 	stop        func() // waits for the session's goroutines
 
-	filter, guard table
-	sandboxes     map[string]*sandbox // nil until the runtime has responded
+	filter    table
+	guards    *guardTables
+	sandboxes map[string]*sandbox // nil until the runtime has responded
 	// bridgeIndex is the interface on which br_netfilter is enabled.
 	bridgeIndex int
 }
@@ -43,7 +44,7 @@ type session struct {
 // startSession calls changed whenever the labels of a pod or namespace may have changed.
 func startSession(ctx context.Context, cfg Config, changed func()) (*session, error) {
 	s := &session{
-		cfg: cfg, filter: table{Table: filterTable(cfg.ID)}, guard: table{Table: guardTable(cfg.ID)},
+		cfg: cfg, filter: table{Table: filterTable(cfg.ID)}, guards: newGuardTables(cfg.ID),
 		pods:       coreinformers.NewPodInformer(cfg.Client, metav1.NamespaceAll, 0, nil),
 		namespaces: coreinformers.NewNamespaceInformer(cfg.Client, 0, nil),
 	}
@@ -146,14 +147,15 @@ func (s *session) sync(ctx context.Context, policies []*networkingv1.NetworkPoli
 	}
 
 	filterRepaired, errFilter := s.filter.apply(filter{s.cfg.Bridge, desired})
-	guardRepaired, errGuard := s.guard.apply(newGuard(s.cfg.Subnets, s.sandboxes))
+	guardRepaired, errGuard := s.guards.apply(newGuard(s.cfg.Subnets, s.sandboxes))
+	s.cfg.ReportGuard(errGuard) // The policies apply without the guard, so it stops no pod.
 	if filterRepaired || guardRepaired {
 		s.cfg.Log.Warn("restored the rules of NetworkPolicies after another process changed them")
 	}
 
 	// The bridge is configured even after a failed write, so that the previous rules apply to it.
 	errBridge := s.filterBridge(ctx)
-	return cmp.Or(errFilter, errGuard, errBridge, errRuntime)
+	return cmp.Or(errFilter, errBridge, errRuntime)
 }
 
 // matchObjects finds each sandbox's pod, or its mirror pod, in the API.

@@ -37,10 +37,6 @@ func filterTable(id string) *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyINet, Name: hostfirewall.TablePrefix + id}
 }
 
-func guardTable(id string) *nftables.Table {
-	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: hostfirewall.TablePrefix + id}
-}
-
 func (t *table) dial() (*socket, error) { return dial(cmp.Or(t.buffer, socketBuffer)) }
 
 func tableExists(id string) bool {
@@ -84,7 +80,7 @@ func (t *table) apply(desired desiredState) (repaired bool, err error) {
 	}
 
 	awaitPackets()
-	if err := t.prune(func(name string) bool { return !c.owns(name) }); err != nil {
+	if err := t.prune(func(name string) bool { return !c.uses(name) }); err != nil {
 		return repaired, fmt.Errorf("remove the previous rules from the nftables table %s: %w", c.table.Name, err)
 	}
 	return repaired, nil
@@ -144,6 +140,12 @@ func (t *table) write(c *content) error {
 		for _, r := range c.rules[chain.Name] {
 			s.AddRule(r)
 		}
+		// A packet passes the chain of only one interface, and all of them may not fit into one transaction.
+		if chain.Device != "" {
+			if err := s.commit(); err != nil {
+				return err
+			}
+		}
 	}
 	return s.commit()
 }
@@ -156,7 +158,7 @@ func awaitPackets() {
 	_, _, _ = unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0)
 }
 
-// prune deletes the sets and regular chains whose names match. The kernel refuses to delete those that are in use.
+// prune deletes the sets and chains whose names match. The kernel refuses to delete those that are in use.
 func (t *table) prune(matches func(name string) bool) error {
 	s, err := t.dial()
 	if err != nil {
@@ -175,9 +177,14 @@ func (t *table) prune(matches func(name string) bool) error {
 
 	var deletions []message
 	for _, chain := range chains {
-		isBase := chain.Hooknum != nil
-		if chain.Table.Name == t.Name && !isBase && matches(chain.Name) {
-			deletions = append(deletions, func() error { s.DelChain(chain); return nil })
+		if chain.Table.Name != t.Name || !matches(chain.Name) {
+			continue
+		}
+		deletion := func() error { s.DelChain(&nftables.Chain{Table: t.Table, Name: chain.Name}); return nil }
+		if isBase := chain.Hooknum != nil; isBase {
+			deletions = slices.Insert(deletions, 0, deletion) // It jumps to the others.
+		} else {
+			deletions = append(deletions, deletion)
 		}
 	}
 	for _, set := range sets {
@@ -189,7 +196,10 @@ func (t *table) prune(matches func(name string) bool) error {
 }
 
 // Remove deletes the rules of an instance. It must not overlap with an Enforcer's Run.
-func Remove(id string) error { return errors.Join(remove(filterTable(id)), remove(guardTable(id))) }
+func Remove(id string) error {
+	guards := newGuardTables(id)
+	return errors.Join(remove(filterTable(id)), remove(guards.bridge.Table), remove(guards.netdev.Table))
+}
 
 func remove(table *nftables.Table) error {
 	s, err := dial(socketBuffer)

@@ -89,7 +89,7 @@ func TestKernelAndNFTAcceptRandomRules(t *testing.T) {
 
 func TestNFTReadsTheGuardBack(t *testing.T) {
 	k := newKernel(t)
-	k.Table = guardTable("abc123")
+	k.Table = newGuardTables("abc123").bridge.Table
 	addresses := []netip.Addr{netip.MustParseAddr("10.77.0.2"), netip.MustParseAddr("fd00:77::2")}
 	for _, senders := range [][]sender{nil, {{"veth1a2b", addresses}}} {
 		_, err := k.apply(guard{[]netip.Prefix{subnet4, subnet6}, senders})

@@ -12,7 +12,7 @@ import (
 // to the host.
 var checks = []func(Host) Finding{
 	root, enclosure, kernel, pageSize, privileges, namespaces, oomScores, programs, runtimeHandlers, runtimeDatabase, endpoint, network, controllers, storage, inodes, overlay,
-	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, podNetwork, cniState, propagation, seccomp, appArmor, seLinux, userNamespaces, fuse,
+	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, policyGuard, bridge, podNetwork, cniState, propagation, seccomp, appArmor, seLinux, userNamespaces, fuse,
 	memorySize, swap, inotify, pids, openFileLimit, dns, copyTools, otherRuntimes,
 }
 

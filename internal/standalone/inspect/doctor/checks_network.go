@@ -73,7 +73,19 @@ func forwardPolicy(h Host) Finding {
 	}
 	return Finding{
 		"forward-policy", Note, h.ForwardPolicy,
-		"typically set by Docker or a firewall; a node accepts its pods' packets in a chain of its own", "",
+		"typically set by Docker or a firewall; a node accepts its pods' packets and its published ports in chains of its own", "",
+	}
+}
+
+// policyGuard is only a note, because a node without NetworkPolicies needs no guard.
+func policyGuard(h Host) Finding {
+	if h.Tries.Guard == nil {
+		return Finding{}
+	}
+	return Finding{
+		"policy-guard", Note, "nf_tables accepts no rule for the ports of a bridge: " + h.Tries.Guard.Error(),
+		"without such rules, a container with NET_RAW can evade NetworkPolicies by sending from another pod's address",
+		"a kernel with CONFIG_NF_TABLES_BRIDGE or CONFIG_NF_TABLES_NETDEV",
 	}
 }
 

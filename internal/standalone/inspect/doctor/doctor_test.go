@@ -92,6 +92,7 @@ func TestEvaluate(t *testing.T) {
 		{"no nesting", func(h *Host) { h.Tries.Namespaces = unix.EPERM }, "namespaces", Error, "not permitted"},
 		{"no xt_ modules", func(h *Host) { h.Tries.Rules = unix.ENOENT }, "iptables", Error, "cannot add a rule"},
 		{"no xt_statistic", func(h *Host) { h.Tries.Balancing = unix.ENOENT }, "iptables", Warning, "cannot add a rule"},
+		{"no bridge or netdev family", func(h *Host) { h.Tries.Guard = unix.EOPNOTSUPP }, "policy-guard", Note, "not supported"},
 		{"no veth", func(h *Host) { h.Tries.Network = unix.EOPNOTSUPP }, "pod-network", Error, "not supported"},
 		{"a read-only root filesystem", func(h *Host) { h.Tries.CNIState = unix.EROFS }, "cni-state", Error, "/var/lib/cni"},
 		{"confined by AppArmor", func(h *Host) { h.Tries.AppArmor = unix.EACCES }, "apparmor", Error, "cannot be loaded"},

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	xtables "github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/osthread"
+	"github.com/holdfast-dev/holdfast/internal/network/netpolicy"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/apparmor"
 )
@@ -32,6 +33,7 @@ type Tries struct {
 	Network     error // creating a bridge and a veth pair, and enabling forwarding
 	Rules       error // adding the kinds of iptables rules that every node writes
 	Balancing   error // adding the rules that choose one of a Service's pods
+	Guard       error // adding the rules that keep pods from using each other's addresses
 	CNIState    error // writing to cniStateDir
 	AppArmor    error // opening the interface through which profiles are loaded
 	FUSE        error // opening the device through which scheduled backups read volumes
@@ -50,6 +52,9 @@ func try(h Host) Tries {
 	t.CNIState = withScratchDir(cniStateDir, func(string) error { return nil })
 	t.Namespaces = osthread.RunUnshared(unix.CLONE_NEWNET|unix.CLONE_NEWIPC|unix.CLONE_NEWUTS, tryKernelMounts)
 	t.Network = osthread.RunUnshared(unix.CLONE_NEWNET, tryNetwork)
+	if t.Network == nil {
+		t.Guard = osthread.RunUnshared(unix.CLONE_NEWNET, netpolicy.TryGuard)
+	}
 	if h.AppArmor {
 		t.AppArmor = tryOpen(filepath.Join(apparmor.Dir, ".replace"))
 	}
