@@ -7,7 +7,10 @@ import (
 	"io/fs"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -70,6 +73,30 @@ func (s *Services) releaseLoadBalancers(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// releaseSpareNodePorts writes each LoadBalancer that still allocates node ports, so that admission removes those that no
+// client has named. Such a Service was stored while the host was not its load balancer, or by an earlier release.
+func (s *Services) releaseSpareNodePorts(ctx context.Context) error {
+	if !s.cfg.Node.Network.ServesLoadBalancers() || s.cfg.APIFailed() {
+		return nil
+	}
+	services, err := s.client.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list Services: %w", err)
+	}
+
+	var errs []error
+	for _, service := range services.Items {
+		if !loadbalancer.IsDefault(&service) || !ptr.Deref(service.Spec.AllocateLoadBalancerNodePorts, true) {
+			continue
+		}
+		_, err := s.client.CoreV1().Services(service.Namespace).Patch(ctx, service.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
+			errs = append(errs, fmt.Errorf("release the node ports of Service %s/%s: %w", service.Namespace, service.Name, err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // retry repeats step until it succeeds, and reports false if ctx is done first.

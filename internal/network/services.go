@@ -163,6 +163,7 @@ func (s *Services) AddEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
 func (s *Services) AddLate(g *rungroup.Group) {
 	g.Add("load balancer handover", func(ctx context.Context) error {
 		s.handOverLoadBalancers(ctx)
+		s.retry(ctx, func() error { return s.releaseSpareNodePorts(ctx) })
 		<-ctx.Done()
 		return nil
 	})

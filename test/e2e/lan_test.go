@@ -67,10 +67,11 @@ func TestServicesAndTheLAN(t *testing.T) {
 		const external = "203.0.113.9"
 		w.lan.run(t, "ip route add "+external+" via "+hostAddress)
 		office := func(ranges string) string {
-			return balancer("office", "shop", 7001, "ipFamilyPolicy: RequireDualStack, externalIPs: ["+external+"], loadBalancerSourceRanges: ["+ranges+"]")
+			return n.applyService("office", "type: LoadBalancer, selector: {app: shop}, ports: [{port: 7001, targetPort: 8080, nodePort: 30071}], "+
+				"ipFamilyPolicy: RequireDualStack, externalIPs: ["+external+"], loadBalancerSourceRanges: ["+ranges+"]")
 		}
 		clusterIP := office(hostAddress+"/32, '2001:db8::/64'") + ":7001"
-		nodePort := fmt.Sprint(":", n.getService("office").Spec.Ports[0].NodePort)
+		const nodePort = ":30071"
 		n.eventually("listed clients are served on the node port", allOf(w.host.serves(hostAddress+nodePort), w.lan.serves("["+hostAddress6+"]"+nodePort)))
 		n.eventually("pods are served on the cluster IP", n.podNetns(n.running("blog")).serves(clusterIP))
 		for _, address := range []string{hostAddress + ":7001", hostAddress + nodePort, external + ":7001"} {
@@ -120,5 +121,13 @@ func TestServicesAndTheLAN(t *testing.T) {
 		n.eventually("the controller's address is served", w.lan.serves(virtual+":80", "from shop"))
 		restart(t, "loadBalancer: false")
 		n.eventually("and retained", allOf(n.hasIngress("shop", virtual), w.lan.serves(virtual+":80", "from shop")))
+	})
+	n.subtest("the host's load balancer keeps only the named node ports", func(t *testing.T) {
+		n.applyService("stored", "type: LoadBalancer, selector: {app: shop}, ports: [{name: a, port: 7002, targetPort: 8080}, {name: b, port: 7003, targetPort: 8080, nodePort: 30073}]")
+		spare := fmt.Sprint(hostAddress, ":", n.getService("stored").Spec.Ports[0].NodePort)
+		n.eventually("the other controller can use the node port", w.lan.serves(spare))
+		restart(t, "loadBalancer: true")
+		n.eventually("it is closed", allOf(w.lan.refuses("tcp", spare), w.lan.serves(hostAddress+":7002"), w.lan.serves(hostAddress+":30073")))
+		n.prints("30073", "get", "service", "stored", "-o", "jsonpath={..nodePort}")
 	})
 }

@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/helmrecord"
-	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 )
 
 // failureAnnotation has the last failure of a chart, as JSON, on the Secret of a Helm revision.
@@ -27,17 +26,10 @@ const failureAnnotation = "holdfast.dev/chart-failure"
 // immutable matches the API server's messages about fields that cannot be updated.
 var immutable = regexp.MustCompile(`(^| )immutable([^\w-]|$)|may not change once set|updates to statefulset spec|cannot change roleRef`)
 
-// Client is the part of the API that migrations use.
-type Client interface {
-	corev1client.EventsGetter
-	corev1client.ServicesGetter
-}
-
-// API converts the objects in the API, once. After an error it can be called again.
-func API(ctx context.Context, n Node, core Client, meta metadata.Interface) error {
-	// The markers are in the directory that a restore replaces together with the API's store.
-	errPorts := n.once(n.Path("state", "spare-node-ports-released"), func() error { return releaseNodePorts(ctx, core) })
-	errHelm := n.once(n.Path("state", "helm-errors-removed"), func() error {
+// API removes Helm's output from the objects in the API, once. After an error it can be called again.
+func API(ctx context.Context, n Node, core corev1client.EventsGetter, meta metadata.Interface) error {
+	// The marker is in the directory that a restore replaces together with the API's store.
+	return n.once(n.Path("state", "helm-errors-removed"), func() error {
 		// 0.4.0 kept its open edits in this file, with copies of Secrets.
 		if err := os.Remove(n.Path("state", "edits.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -47,27 +39,6 @@ func API(ctx context.Context, n Node, core Client, meta metadata.Interface) erro
 			rewriteChartFailures(ctx, meta.Resource(corev1.SchemeGroupVersion.WithResource("secrets"))),
 		)
 	})
-	return errors.Join(errPorts, errHelm)
-}
-
-// releaseNodePorts writes each LoadBalancer again, so that admission removes the node ports that no client has named.
-func releaseNodePorts(ctx context.Context, core corev1client.ServicesGetter) error {
-	list, err := core.Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list Services: %w", err)
-	}
-
-	var errs []error
-	for _, service := range list.Items {
-		if !loadbalancer.IsDefault(&service) {
-			continue
-		}
-		_, err := core.Services(service.Namespace).Patch(ctx, service.Name, types.MergePatchType, []byte("{}"), metav1.PatchOptions{})
-		if err != nil && !apierrors.IsNotFound(err) {
-			errs = append(errs, fmt.Errorf("update Service %s/%s: %w", service.Namespace, service.Name, err))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // deleteChartEvents deletes the node's events about charts. The problems that persist get new events.

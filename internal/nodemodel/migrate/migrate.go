@@ -4,7 +4,6 @@
 //	a CA that expires, an ECDSA key   up to 0.2.0  [Files], before the API starts
 //	Helm's output in the log          up to 0.7.0  [Files]
 //	Helm's output in the API          up to 0.7.0  [API], before the manifests are read
-//	node ports of LoadBalancers       up to 0.12.0 [API]
 //	state/applications.json           up to 0.7.0  [Applications], where the file is decoded
 //	history/problems.json             up to 0.7.0  [ProblemMessage], where the file is decoded
 //	symlinks that backups followed    up to 0.10.0 [LinkHistory], when a backup or a restore meets such a link
