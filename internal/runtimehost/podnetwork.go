@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
+	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -126,7 +129,9 @@ func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
 
 	inZone := errZone == nil
 	blocks, errFirewall := r.blockingRules(ctx, inZone)
-	problems = slices.Concat(problems, conflicts, blocks)
+	closed, err := r.closedHostPorts(ctx)
+	check("check the firewall for host ports", err)
+	problems = slices.Concat(problems, conflicts, blocks, closed)
 	if errFirewall != nil && r.unreadable {
 		problems = append(problems, health.Problem{
 			Code:     health.PodNetworkFailed,
@@ -201,6 +206,38 @@ func (r *networkReconciler) blockingRules(ctx context.Context, inZone bool) (pro
 		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})
 	}
 	return problems, err
+}
+
+// closedHostPorts finds the host ports of pods that the owner's rules close to all other hosts.
+func (r *networkReconciler) closedHostPorts(ctx context.Context) (problems []health.Problem, _ error) {
+	for _, subnet := range r.net.Subnets() {
+		family := iptables.FamilyOf(subnet.Addr())
+		nat, err := r.net.Tables.List(ctx, family, "nat")
+		if err != nil {
+			return nil, err
+		}
+		ports := podnet.ForwardedPorts(nat, subnet)
+		if len(ports) == 0 {
+			continue
+		}
+
+		filter, err := r.net.Tables.List(ctx, family, "filter")
+		if err != nil {
+			return nil, err
+		}
+		entrances, err := podnet.Entrances(subnet.Addr().Is6())
+		if err != nil {
+			return nil, err
+		}
+		inbound := hostfirewall.NewInbound(filter, r.cfg.Bridge, subnet, entrances)
+		for _, p := range ports {
+			if rule := inbound.ClosingRule(hostfirewall.Port{Protocol: p.Protocol, Number: p.Number, Endpoints: []netip.AddrPort{p.Pod}}); rule != "" {
+				name := fmt.Sprintf("the %s hostPort %d", strings.ToUpper(p.Protocol), p.Number)
+				problems = append(problems, hostfirewall.ClosedProblem(family, name, rule))
+			}
+		}
+	}
+	return problems, nil
 }
 
 func (r *networkReconciler) report(problems []health.Problem) {

@@ -234,6 +234,13 @@ func TestFirewalld(t *testing.T) {
 	defer stop() // before the bus ends with the test's context, upon which firewalld exits with 1
 	n.eventually("recovery from a restart", connected)
 
+	// A direct rule is one of iptables. firewalld's own table accepts every translated connection.
+	rule := strings.Fields("ipv4 filter FORWARD 0 -i eth0 -j DROP")
+	firewallCmd(append([]string{"--direct", "--add-rule"}, rule...)...)
+	n.eventually("the direct rule holds", allOf(w.lan.drops(hostAddress+":8000"), w.lan.drops(hostAddress+":30080")))
+	firewallCmd(append([]string{"--direct", "--remove-rule"}, rule...)...)
+	n.eventually("recovery from the direct rule", connected)
+
 	// The administrator's choice of a zone is respected, and its effect reported.
 	firewallCmd("--zone", "block", "--change-interface", bridge)
 	n.eventually("a problem has the remedy", n.hasProblem("inet firewalld", "--zone trusted --change-interface "+bridge))

@@ -18,11 +18,43 @@ type evaluation struct {
 	*table
 	packet
 	visited map[string]outcome // by chain
+	// dropping has, for each chain that certainly drops the packet, the index of the rule that ends its evaluation.
+	dropping map[string]int
+}
+
+func (t *table) evaluate(p packet) evaluation {
+	return evaluation{t, p, map[string]outcome{}, map[string]int{}}
+}
+
+// A position identifies a rule.
+type position struct {
+	chain string
+	index int
+}
+
+// lastDrop reports whether the rules of a chain certainly drop the packet. at is the innermost rule with a condition
+// among those that lead to the last drop.
+func (t *table) lastDrop(chain string, p packet) (at position, isDropped bool) {
+	e := t.evaluate(p)
+	if e.chain(chain) != 0 {
+		return position{}, false
+	}
+	at = position{chain, e.dropping[chain]}
+	for chain != "" {
+		index := e.dropping[chain]
+		rule := t.chains[chain][index]
+		if len(rule) > 1 {
+			at = position{chain, index}
+		}
+		verdict := rule[len(rule)-1]
+		chain = text(verdict, "jump", "target") + text(verdict, "goto", "target")
+	}
+	return at, true
 }
 
 // drops reports whether a base chain certainly drops the packet.
 func (t *table) drops(c Chain, p packet) bool {
-	o := evaluation{t, p, map[string]outcome{}}.chain(c.Name)
+	o := t.evaluate(p).chain(c.Name)
 	mayBeAccepted := o&accepted != 0
 	mayReachPolicy := o&returned != 0
 	return !mayBeAccepted && (!mayReachPolicy || c.dropsByDefault)
@@ -36,9 +68,12 @@ func (e evaluation) chain(name string) (o outcome) {
 	// This provisional result ends the recursion in a cycle of chains, although the kernel rejects cycles.
 	e.visited[name] = accepted
 	defer func() { e.visited[name] = o }()
-	for _, rule := range e.chains[name] {
+	for i, rule := range e.chains[name] {
 		result := e.rule(rule)
 		o |= result &^ continued
+		if result == 0 {
+			e.dropping[name] = i
+		}
 		if result&continued == 0 || o&accepted != 0 {
 			return o
 		}

@@ -11,6 +11,7 @@ type packet struct {
 	protocol            string // tcp or udp
 	source, destination netip.Addr
 	port                int // the destination port
+	originalPort        int // the destination port before its translation
 	// established is set for a reply, and dnat for a connection whose destination was rewritten.
 	established, dnat bool
 }

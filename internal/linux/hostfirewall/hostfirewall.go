@@ -3,7 +3,8 @@
 // A packet must be accepted by every table, so Holdfast's iptables rules do not affect other
 // nftables tables. firewalld has an API, through which the pods' bridge joins a zone. Other tables,
 // and the OUTPUT chain of iptables, belong to the administrator: Check evaluates them for the pods'
-// traffic, without sending a packet, and returns the rules to add.
+// traffic, without sending a packet, and returns the rules to add. The administrator's rules in INPUT
+// and FORWARD also decide on the connections to published ports: Inbound finds a rule that closes a port.
 //
 // The package has no state and starts no goroutine that outlives a call.
 package hostfirewall

@@ -14,7 +14,7 @@ import (
 const iptablesRule = "-o hf-+ -j ACCEPT"
 
 // checkIPTables evaluates the OUTPUT chain of either iptables backend. In INPUT and FORWARD,
-// Holdfast's own chains accept the pods' traffic.
+// Holdfast's own chains accept the pods' traffic; [Inbound] covers the connections of other hosts.
 func checkIPTables(ctx context.Context, network Network) []Block {
 	var blocks []Block
 	for _, subnet := range network.Subnets {
@@ -102,7 +102,9 @@ func translateOption(option, value string) (key string, elements []any) {
 			elements = append(elements, strings.ToLower(state))
 		}
 		return "state", elements
-	case "--sport", "--sports", "--dport", "--dports":
+	case "--ctdir":
+		return "direction", []any{strings.ToLower(value)}
+	case "--sport", "--sports", "--dport", "--dports", "--ctorigdstport":
 		for ports := range strings.SplitSeq(value, ",") {
 			ends := strings.Split(ports, ":")
 			first, errFirst := strconv.Atoi(ends[0])

@@ -100,6 +100,8 @@ func (p packet) equals(expression, element any) truth {
 		return matchAddress(p.destination, element)
 	case "dport":
 		return matchPort(p.port, element)
+	case "ctorigdstport":
+		return matchPort(p.originalPort, element)
 	case "sport":
 		if p.established {
 			return maybe
@@ -139,7 +141,12 @@ func (p packet) names(key string) (names []string, known bool) {
 		if p.established {
 			return []string{"established"}, true
 		}
+		if p.dnat {
+			return []string{"new", "dnat"}, true // iptables counts a translation as a state
+		}
 		return []string{"new"}, true
+	case "direction":
+		return []string{"original"}, !p.established
 	case "status":
 		if p.dnat {
 			return []string{"dnat"}, true

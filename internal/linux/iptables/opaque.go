@@ -109,6 +109,9 @@ func (f Family) DeleteJumps(table, chain, target string) error {
 	return nil
 }
 
+// verdictDrop is the kernel's NF_DROP.
+const verdictDrop = 0
+
 // A nativeRule is a rule of an opaque chain. See [Table.Opaque] for its arguments.
 type nativeRule struct {
 	handle []byte
@@ -132,7 +135,13 @@ func (f Family) nativeRules(table, chain string) ([]nativeRule, error) {
 				verdict := e.nested(unix.NFTA_EXPR_DATA).nested(unix.NFTA_IMMEDIATE_DATA).nested(unix.NFTA_DATA_VERDICT)
 				if target := verdict.text(unix.NFTA_VERDICT_CHAIN); target != "" {
 					jump = []string{"-j", target}
+				} else if code := verdict[unix.NFTA_VERDICT_CODE]; len(code) == 4 && binary.BigEndian.Uint32(code) == verdictDrop {
+					jump = []string{"-j", "DROP"}
 				}
+			case "reject":
+				jump = []string{"-j", "REJECT"}
+			case "target":
+				jump = []string{"-j", e.nested(unix.NFTA_EXPR_DATA).text(unix.NFTA_TARGET_NAME)}
 			default:
 				conditions = []string{"-m", "nftables"}
 			}

@@ -15,7 +15,7 @@ type Table struct {
 	// Rules are the rules of all chains, those of each chain in their order.
 	Rules []Rule
 	// Opaque names the chains that contain a rule of nftables which iptables cannot express. Of their
-	// rules only the jumps are known, and "-m nftables" stands for any conditions. Rules can be
+	// rules only the jumps and the rejections are known, and "-m nftables" stands for any conditions. Rules can be
 	// inserted into them as usual, but only [Family.DeleteJumps] can delete a rule.
 	Opaque []string
 }

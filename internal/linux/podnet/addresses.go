@@ -98,3 +98,36 @@ func uplinks(family int) ([]int, error) {
 	}
 	return indexes, nil
 }
+
+// Entrances returns the names of the interfaces through which other hosts connect to this host in one IP family: those
+// with a global address. A bridge counts only if it has a default route, because the others serve containers and guests.
+func Entrances(ipv6 bool) ([]string, error) {
+	family := netlink.FAMILY_V4
+	if ipv6 {
+		family = netlink.FAMILY_V6
+	}
+	uplinks, err := uplinks(family)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := addresses(nil, family)
+	if err != nil {
+		return nil, fmt.Errorf("list addresses: %w", err)
+	}
+
+	var names []string
+	for _, a := range addrs {
+		if !a.IP.IsGlobalUnicast() {
+			continue
+		}
+		link, err := netlink.LinkByIndex(a.LinkIndex)
+		if err != nil {
+			continue // The interface has just been removed.
+		}
+		if link.Attrs().Flags&net.FlagLoopback == 0 && (link.Type() != "bridge" || slices.Contains(uplinks, a.LinkIndex)) {
+			names = append(names, link.Attrs().Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/linux/latechain"
 )
 
 // A chain is one of the instance's chains, with the jump that leads to it.
@@ -15,6 +16,8 @@ type chain struct {
 	table, name string
 	parent      string   // the built-in chain whose first rule jumps here
 	rules       []string // in the syntax of iptables
+	// staysFirst moves the jump back to the top if other software inserts a rule before it.
+	staysFirst bool
 }
 
 // chains returns the desired chains for one of the subnets. They span two tables because only nat
@@ -48,6 +51,15 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			rules: n.forwardRules(subnet),
 		},
 		{
+			table:  "filter",
+			name:   chainPrefix + n.ID + "-REPLY",
+			parent: "FORWARD",
+			// A rule against the connections from an interface must not cut pods off from that interface,
+			// whether it was inserted before or after the node started.
+			rules:      []string{fmt.Sprintf("-o %s %s --ctdir REPLY -j ACCEPT", n.Bridge, established)},
+			staysFirst: true,
+		},
+		{
 			table:  "nat",
 			name:   chainPrefix + n.ID + "-NAT",
 			parent: "POSTROUTING",
@@ -61,15 +73,39 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 	}
 }
 
-// solicited matches replies, and connections to host ports and Services.
-const solicited = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT"
+const (
+	established = "-m conntrack --ctstate RELATED,ESTABLISHED"
+	// solicited matches replies, and connections to host ports and Services.
+	solicited = established + ",DNAT"
+)
 
-func (n Net) forwardRules(subnet netip.Prefix) []string {
-	rules := []string{"-i " + n.Bridge + " -j ACCEPT", fmt.Sprintf("-o %s %s -j ACCEPT", n.Bridge, solicited)}
+// admitted returns the matches of the packets that other hosts may send to pods.
+func (n Net) admitted(subnet netip.Prefix) []string {
+	matches := []string{fmt.Sprintf("-o %s %s", n.Bridge, solicited)}
 	for _, allowed := range n.Access.AllowedIn(iptables.FamilyOf(subnet.Addr())) {
-		rules = append(rules, fmt.Sprintf("-s %s -o %s -j ACCEPT", allowed, n.Bridge))
+		matches = append(matches, fmt.Sprintf("-s %s -o %s", allowed, n.Bridge))
+	}
+	return matches
+}
+
+// forwardRules decide on every packet of the bridge, except on an admitted connection that another host opens.
+// That goes on to the owner's rules, and then to [Net.lateChain].
+func (n Net) forwardRules(subnet netip.Prefix) []string {
+	rules := []string{"-i " + n.Bridge + " -j ACCEPT", fmt.Sprintf("-o %s %s -j ACCEPT", n.Bridge, established)}
+	for _, match := range n.admitted(subnet) {
+		rules = append(rules, match+" -j RETURN")
 	}
 	return append(rules, "-o "+n.Bridge+" -j DROP")
+}
+
+// lateChain accepts what the owner's rules have left to a default policy or a catch-all. It has the packets from pods
+// too, because other software may insert a catch-all before the instance's other chains.
+func (n Net) lateChain(subnet netip.Prefix) latechain.Chain {
+	c := latechain.Chain{Name: chainPrefix + n.ID + "-ADMIT", Parent: "FORWARD"}
+	for _, match := range append(n.admitted(subnet), "-i "+n.Bridge+" -m addrtype ! --dst-type LOCAL") {
+		c.Rules = append(c.Rules, match+" -j ACCEPT")
+	}
+	return c
 }
 
 // restrictInput returns the INPUT rules that apply n.Access to the bridge's address. The FORWARD rules
@@ -108,6 +144,25 @@ func (c chain) jumps(table iptables.Table) (count int) {
 	return count
 }
 
+// isPreceded reports whether a rule of other software comes before the jump to c.
+func (c chain) isPreceded(table iptables.Table) bool {
+	for _, rule := range table.ByChain()[c.parent] {
+		if target := rule.Value("-j"); target == c.name || !strings.HasPrefix(target, chainPrefix) {
+			return target != c.name
+		}
+	}
+	return false
+}
+
+// deleteJumps returns the commands that delete the jumps to c. Where iptables cannot, it deletes them itself.
+func (c chain) deleteJumps(family iptables.Family, table iptables.Table) (commands string, err error) {
+	if slices.Contains(table.Opaque, c.parent) {
+		return "", family.DeleteJumps(c.table, c.parent, c.name)
+	}
+	// Two racing agents may each have added a jump.
+	return strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(table)), nil
+}
+
 func (n Net) listTables(ctx context.Context, family iptables.Family) (map[string]iptables.Table, error) {
 	tables := map[string]iptables.Table{}
 	for _, name := range []string{"filter", "nat"} {
@@ -130,19 +185,29 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 		return false, err
 	}
 
+	// The late chain is first, because the other jumps change the numbers of the listed rules.
+	changed, err = n.lateChain(subnet).Ensure(ctx, family, tables["filter"])
+	if err != nil {
+		return changed, err
+	}
+
 	var input strings.Builder
 	for _, c := range n.chains(subnet) {
 		table := tables[c.table]
 		if rules, ok := table.ByChain()[c.name]; !ok || !iptables.SameRules(c.rules, rules) {
 			input.WriteString(c.restoreInput())
 		}
-		if c.jumps(table) == 0 {
-			fmt.Fprintf(&input, "*%s\n-I %s 1 -j %s\nCOMMIT\n", c.table, c.parent, c.name)
+		if c.jumps(table) == 0 || c.staysFirst && c.isPreceded(table) {
+			deletions, err := c.deleteJumps(family, table)
+			if err != nil {
+				return true, err
+			}
+			fmt.Fprintf(&input, "*%s\n%s-I %s 1 -j %s\nCOMMIT\n", c.table, deletions, c.parent, c.name)
 		}
 	}
 
 	if input.Len() == 0 {
-		return false, nil
+		return changed, nil
 	}
 	return true, family.Restore(ctx, input.String())
 }
@@ -155,17 +220,19 @@ func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (otherInst
 	if err != nil {
 		return false, err
 	}
+	late := n.lateChain(subnet)
+	late.Rules = nil
+	if _, err := late.Ensure(ctx, family, tables["filter"]); err != nil {
+		return false, err
+	}
+
 	for _, c := range n.chains(subnet) {
 		if !slices.Contains(tables[c.table].Chains, c.name) {
 			continue
 		}
-		// Two racing agents may each have added a jump.
-		deleteJumps := strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(tables[c.table]))
-		if slices.Contains(tables[c.table].Opaque, c.parent) {
-			if err := family.DeleteJumps(c.table, c.parent, c.name); err != nil {
-				return false, err
-			}
-			deleteJumps = ""
+		deleteJumps, err := c.deleteJumps(family, tables[c.table])
+		if err != nil {
+			return false, err
 		}
 		// The transaction empties the chain, deletes the jumps to it, and deletes the chain.
 		input := fmt.Sprintf("*%s\n:%s - [0:0]\n%s-X %[2]s\nCOMMIT\n", c.table, c.name, deleteJumps)

@@ -120,3 +120,25 @@ func (n Net) removeMappings(ctx context.Context, family iptables.Family, nat ipt
 	}
 	return nil
 }
+
+// A ForwardedPort is a host port of a pod that other hosts can connect to.
+type ForwardedPort struct {
+	// Protocol is tcp, udp or sctp.
+	Protocol string
+	Number   int
+	Pod      netip.AddrPort
+}
+
+// ForwardedPorts returns the host ports of the pods in a subnet, except those on loopback.
+func ForwardedPorts(nat iptables.Table, subnet netip.Prefix) []ForwardedPort {
+	var all []ForwardedPort
+	for _, rule := range nat.Rules {
+		number, errPort := strconv.Atoi(rule.Value("--dport"))
+		pod, errPod := netip.ParseAddrPort(rule.Value("--to-destination"))
+		host, _ := netip.ParsePrefix(rule.Value("-d")) // most ports are on all addresses
+		if strings.HasPrefix(rule.Chain, "CNI-DN-") && errPort == nil && errPod == nil && subnet.Contains(pod.Addr()) && !host.Addr().IsLoopback() {
+			all = append(all, ForwardedPort{rule.Value("-p"), number, pod})
+		}
+	}
+	return all
+}

@@ -1,5 +1,5 @@
 // Package podnet creates and removes the host side of one instance's pod network, for IPv4 and
-// optionally IPv6: a bridge with the gateway address, three firewall chains with one jump each, IP
+// optionally IPv6: a bridge with the gateway address, five firewall chains, IP
 // forwarding, and a routing rule if a VPN makes one necessary. It also audits the rules of host
 // ports, and reports the host's subnets, addresses, MTU and listening sockets.
 //

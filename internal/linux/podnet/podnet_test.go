@@ -138,9 +138,15 @@ FORWARD -j HOLDFAST-abcdef012345-FWD
 *filter
 :HOLDFAST-abcdef012345-FWD - [0:0]
 -A HOLDFAST-abcdef012345-FWD -i hf-abcdef012345 -j ACCEPT
--A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT
--A HOLDFAST-abcdef012345-FWD -s 192.0.2.0/24 -o hf-abcdef012345 -j ACCEPT
+-A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+-A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j RETURN
+-A HOLDFAST-abcdef012345-FWD -s 192.0.2.0/24 -o hf-abcdef012345 -j RETURN
 -A HOLDFAST-abcdef012345-FWD -o hf-abcdef012345 -j DROP
+COMMIT
+FORWARD -j HOLDFAST-abcdef012345-REPLY
+*filter
+:HOLDFAST-abcdef012345-REPLY - [0:0]
+-A HOLDFAST-abcdef012345-REPLY -o hf-abcdef012345 -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j ACCEPT
 COMMIT
 POSTROUTING -j HOLDFAST-abcdef012345-NAT
 *nat
@@ -266,7 +272,7 @@ func TestEnsureAndRemove(t *testing.T) {
 		}
 	}
 	ensure(true)
-	if err := run(t.Context(), "nat", "-F "+n.chains(n.Subnet)[2].name); err != nil {
+	if err := run(t.Context(), "nat", "-F "+n.chains(n.Subnet)[3].name); err != nil {
 		t.Fatal(err)
 	}
 	ensure(true)

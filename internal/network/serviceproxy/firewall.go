@@ -227,6 +227,13 @@ func Remove(ctx context.Context, network Network) error {
 	if err := network.removeRoute(); err != nil {
 		return fmt.Errorf("remove the route to Services: %w", err)
 	}
+	for _, c := range network.lateChains(nil) {
+		c.Rules = nil
+		if err := network.ensureLateChain(ctx, nil, c); err != nil {
+			return fmt.Errorf("remove the rules of Services: %w", err)
+		}
+	}
+
 	tables, err := network.listTables(ctx, nil)
 	if err == nil {
 		f := firewall{network: network}

@@ -47,6 +47,7 @@ func (s *syncer) problems(errSync error) []health.Problem {
 	}
 
 	problems = append(problems, s.unlistedProblems()...)
+	problems = append(problems, s.closedProblems()...)
 
 	seen := map[types.NamespacedName]bool{}
 	for _, port := range s.sorted {

@@ -26,7 +26,8 @@ import (
 //	        FORWARD ───── FORWARD ┴─ ALLOW  endpoints outside the pod network
 //
 // The chain of a port without endpoints is empty. Its packets reach no pod, and
-// the filter table or a closed port of the host rejects them.
+// the filter table or a closed port of the host rejects them. These chains accept no
+// connection that another host opens; see admit.go.
 var (
 	natPrerouting  = chain{"nat", "PRE"}
 	natOutput      = chain{"nat", "OUT"}
@@ -57,6 +58,13 @@ const (
 	closedPort = 4
 	// maxChainName is the limit of iptables, in bytes.
 	maxChainName = 28
+)
+
+const (
+	// established matches the packets of a connection once it has had a reply.
+	established = "-m conntrack --ctstate RELATED,ESTABLISHED"
+	// translated matches the connections that a Service has sent to an endpoint.
+	translated = "-m conntrack --ctstate DNAT"
 )
 
 // A chain is named without the instance's prefix.
@@ -180,8 +188,9 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 			// An endpoint outside the pod network would reply to the client directly.
 			outside := fmt.Sprintf("-s %s ! -o %s -m conntrack --ctstate DNAT --ctorigdst %s", allowed, n.Bridge, n.ServiceRange)
 			r.add(natPostrouting, "%s -j MASQUERADE", outside)
-			r.add(filterForward, "%s -j ACCEPT", outside)
-			r.add(filterForward, "-d %s -m conntrack --ctstate DNAT --ctorigdst %s -j ACCEPT", allowed, n.ServiceRange)
+			for _, side := range []string{"-s", "-d"} {
+				r.add(filterForward, "%s %s %s %s --ctorigdst %s -j ACCEPT", side, allowed, established, translated, n.ServiceRange)
+			}
 		}
 	} else {
 		r.reject(filterForward, fromPods)
@@ -201,7 +210,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	for _, c := range []chain{filterOutput, filterForward} {
 		r.add(c, "-m conntrack --ctstate NEW %s", n.jump(deny))
 	}
-	r.add(filterForward, "-m conntrack --ctstate DNAT %s", n.jump(allow))
+	r.add(filterForward, "%s %s %s", established, translated, n.jump(allow))
 
 	if !n.isIPv6() {
 		// Host ports work on 127.0.0.1 through the bridge's route_localnet, which would
@@ -212,7 +221,9 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	}
 
 	// The name server and the endpoints on the host network must be reachable despite a host firewall.
-	r.add(filterInput, "-d %s -m conntrack --ctstate DNAT -j ACCEPT", gateway)
+	for _, match := range []string{"-i " + n.Bridge, "-i lo", established} {
+		r.add(filterInput, "-d %s %s %s -j ACCEPT", gateway, match, translated)
+	}
 
 	if !host.bridgeNetfilter {
 		// A reply from pod to pod would be bridged without being translated back.

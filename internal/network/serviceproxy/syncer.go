@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/kubernetes/pkg/proxy"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/network/portregistry"
@@ -24,6 +25,10 @@ type syncer struct {
 	firewall firewall
 	tables   iptables.Cache
 	host     hostState
+	// late has the rules of the late chains that exist, by name. An inspection makes them unknown.
+	late map[string][]string
+	// inbound has the owner's rules, as of the last inspection.
+	inbound hostfirewall.Inbound
 	assignment
 
 	services  proxy.ServicePortMap
@@ -86,6 +91,18 @@ func (s *syncer) inspect(ctx context.Context) error {
 	}
 	if len(s.host.published) == 0 {
 		s.host.published = []netip.Addr{network.gateway()}
+	}
+
+	entrances, err := podnet.Entrances(network.isIPv6())
+	if err != nil {
+		return err
+	}
+	s.inbound = hostfirewall.NewInbound(tables["filter"], network.Bridge, network.PodSubnet, entrances)
+	s.late = map[string][]string{}
+	for _, c := range network.lateChains(nil) {
+		if slices.Contains(tables["filter"].Chains, c.Name) {
+			s.late[c.Name] = unknownRules
+		}
 	}
 
 	used, err := usedRanges(tables["nat"], network.Bridge)
@@ -203,6 +220,9 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	s.host.occupants = slices.Concat(s.sockets.occupants, s.natOccupants)
 	s.resolveServers(ctx)
 	s.assign()
+	if err := s.applyLateChains(ctx); err != nil {
+		return err
+	}
 	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
 	maps.Copy(desired, network.baseRules(&s.host, dns))
 	if err := s.firewall.apply(ctx, desired); err != nil {
