@@ -171,7 +171,7 @@ LAYERS            := unit integration+lifetime guest e2e
 needs-integration := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,coredns kube-proxy sops promtool) $(LAST_RELEASE)
 needs-lifetime    := build $(LAST_RELEASE)
 needs-guest       := build images $(NFPM) $(addprefix $(BIN)/tools/,controlplane upstream-kubelet)
-needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager flux traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(LAST_RELEASE)
+needs-e2e         := build images $(PEERS) $(NFPM) $(addprefix $(BIN)/tools/,cert-manager cert-manager-acme flux traefik coredns kube-proxy crun prometheus rsyslog weed sops) $(LAST_RELEASE)
 
 test-full: deps-test $(foreach layer,$(subst +, ,$(LAYERS)),$(needs-$(layer))) ## unit, integration, lifetime, guest and end-to-end tests: over three hours on two cores (root; LAYERS=, RESUME=1)
 	@./test/runner/run $(LAYERS)
@@ -298,10 +298,11 @@ $(BIN)/tools/helm: runtime/helm/go.mod
 	@echo "Building Helm for the tests (once; about a minute)"
 	@cd runtime/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
 
-# Its chart goes beside it.
-$(BIN)/tools/cert-manager: test/peers/certmanager/go.mod test/peers/certmanager/main.go
+# Its chart goes beside it. The build with the ACME issuer is too large for the tests of small machines.
+$(BIN)/tools/cert-manager-acme: tags := acme
+$(BIN)/tools/cert-manager $(BIN)/tools/cert-manager-acme: test/peers/certmanager/go.mod $(wildcard test/peers/certmanager/*.go)
 	@echo "Building cert-manager for the tests (once; about 2 minutes)"
-	@cd test/peers/certmanager && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) . && rm -rf $(abspath $@).chart && \
+	@cd test/peers/certmanager && $(GOBUILD) -tags '$(tags)' -ldflags '-s -w' -o $(abspath $@) . && rm -rf $(abspath $@).chart && \
 	cp -R --no-preserve=mode "$$($(GO) list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)/deploy/charts/cert-manager" $(abspath $@).chart
 
 # A directory with each controller, and with the manifests of its module in NAME.config.

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"encoding/base64"
 	"fmt"
 	"os"
 	"os/exec"
@@ -156,5 +157,31 @@ func TestOwnCertificate(t *testing.T) {
 	issue()
 	r.mustShell(secret)
 	r.awaitText(request, "hello from myapp-")
+	r.eventually("no problem is left", r.hasErrors())
+}
+
+// TestCertManagerInALimitedNamespace lets an account get a certificate from Pebble. For the HTTP-01 challenge,
+// cert-manager creates a pod and a NodePort Service in the account's namespace.
+func TestCertManagerInALimitedNamespace(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	r := newACMEReader(t, w, "dns: {hosts: {example.test: "+hostAddress+"}}") // cert-manager checks the challenge first
+	r.startPebble(w)
+	r.write("traefik.yaml", read(t, "../../examples/ingress/traefik.yaml"))
+	deployCertManager(w, r.node, "cert-manager-acme")
+	r.write("issuer.yaml", fmt.Sprintf(`---
+{apiVersion: cert-manager.io/v1, kind: ClusterIssuer, metadata: {name: pebble}, spec: {acme: {server: "https://%s/dir", caBundle: %s,
+  privateKeySecretRef: {name: pebble}, solvers: [{http01: {ingress: {ingressClassName: traefik}}}]}}}
+`, pebbleAddress, base64.StdEncoding.EncodeToString(readBytes(t, r.home+"/pebble.crt"))))
+	r.awaitOutput("kubectl get clusterissuer pebble", "True")
+
+	site := strings.NewReplacer("private-ca", "pebble", "site.example.com", "example.test").Replace(read(t, "../../examples/https/site.yaml"))
+	writeTree(t, r.home, map[string]string{"site.yaml": site})
+	r.kubectl("create", "namespace", "shop")
+	kubeconfig := filepath.Join(r.home, "kubeconfig")
+	r.holdfast("kubeconfig", "--user", "ci", "--role", "edit", "--namespace", "shop", "--server", r.report().API, "--file", kubeconfig)
+	r.awaitText("holdfast kubectl --kubeconfig "+kubeconfig+" -n shop apply -f "+r.home+"/site.yaml", "service/site")
+
+	r.awaitText("curl -f https://example.test", "hello from site-")
 	r.eventually("no problem is left", r.hasErrors())
 }

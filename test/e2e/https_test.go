@@ -37,21 +37,18 @@ func TestHTTPS(t *testing.T) {
 	n.holdfast("check", "--crds-from-node", filepath.Join(n.root, "manifests"))
 }
 
-// deployHTTPS deploys examples/https, and returns a check that the site is served with a valid certificate.
-func deployHTTPS(w *isolatedHost, n *node) (servesSite func() error) {
+// deployCertManager deploys cert-manager from its chart, as examples/https does. binary is the name of the test's build.
+func deployCertManager(w *isolatedHost, n *node, binary string) {
 	t := n.t
-	const examples = "../../examples"
-	traefik, certManager := mustAbs(filepath.Join(binDir, "tools", "traefik")), mustAbs(filepath.Join(binDir, "tools", "cert-manager"))
-	testenv.Need(t, traefik, certManager)
-	ingress, chart := read(t, examples+"/ingress/traefik.yaml"), read(t, examples+"/https/cert-manager.yaml")
+	certManager := mustAbs(filepath.Join(binDir, "tools", binary))
+	testenv.Need(t, certManager)
+	chart := read(t, "../../examples/https/cert-manager.yaml")
 	version := regexp.MustCompile(`version: (\S+)`).FindStringSubmatch(chart)[1]
 
-	image := regexp.MustCompile(`image: (\S+)`).FindStringSubmatch(ingress)[1]
-	n.importImage(ociimage.Image{Refs: []string{image}, Files: programFiles(t, map[string]string{"/traefik": traefik}), Entrypoint: []string{"/traefik"}})
 	files := programFiles(t, map[string]string{"/cert-manager": certManager})
-	for _, component := range []string{"controller", "webhook", "cainjector"} {
+	for _, component := range []string{"controller", "webhook", "cainjector", "acmesolver"} {
 		ref := "quay.io/jetstack/cert-manager-" + component + ":" + version
-		n.importImage(ociimage.Image{Refs: []string{ref}, Files: files, Entrypoint: []string{"/cert-manager", component}})
+		n.importImage(ociimage.Image{Refs: []string{ref}, Files: files, User: "1000", Entrypoint: []string{"/cert-manager", component}})
 	}
 
 	server, ca := w.host.serveWithPassword(t, registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo))))
@@ -64,18 +61,32 @@ func deployHTTPS(w *isolatedHost, n *node) (servesSite func() error) {
 	n.kubectl("-n", "kube-system", "create", "secret", "docker-registry", "registry",
 		"--docker-server", address, "--docker-username", registryUser, "--docker-password", registryPassword)
 
-	// All files arrive at once. The test's build of cert-manager lacks metrics, the health endpoint and the startup check.
-	n.write("traefik.yaml", ingress)
-	n.write("issuer.yaml", read(t, examples+"/https/issuer.yaml"))
-	n.write("site.yaml", read(t, examples+"/https/site.yaml"))
+	// The test's build of cert-manager lacks metrics, the health endpoint and the startup check.
 	n.write("cert-manager.yaml", strings.Replace(chart, "oci://quay.io/jetstack", "oci://"+address, 1)+fmt.Sprintf(`
   repoCA: %q
   dockerRegistrySecret: {name: registry}
   values: {securityContext: {runAsUser: 1000}, livenessProbe: {enabled: false}, startupapicheck: {enabled: false}, prometheus: {enabled: false},
     webhook: {securityContext: {runAsUser: 1000}}, cainjector: {securityContext: {runAsUser: 1000}}}
 `, ca))
-
 	n.awaitOutput("helm list -n cert-manager", "deployed", "cert-manager-"+version)
+}
+
+// deployHTTPS deploys examples/https, and returns a check that the site is served with a valid certificate.
+func deployHTTPS(w *isolatedHost, n *node) (servesSite func() error) {
+	t := n.t
+	const examples = "../../examples"
+	traefik := mustAbs(filepath.Join(binDir, "tools", "traefik"))
+	testenv.Need(t, traefik)
+	ingress := read(t, examples+"/ingress/traefik.yaml")
+	image := regexp.MustCompile(`image: (\S+)`).FindStringSubmatch(ingress)[1]
+	n.importImage(ociimage.Image{Refs: []string{image}, Files: programFiles(t, map[string]string{"/traefik": traefik}), Entrypoint: []string{"/traefik"}})
+
+	// The files that need cert-manager arrive before it.
+	n.write("traefik.yaml", ingress)
+	n.write("issuer.yaml", read(t, examples+"/https/issuer.yaml"))
+	n.write("site.yaml", read(t, examples+"/https/site.yaml"))
+	deployCertManager(w, n, "cert-manager")
+
 	n.awaitOutput("kubectl -n cert-manager get secret private-ca", "kubernetes.io/tls")
 	roots := x509.NewCertPool()
 	certificate, err := base64.StdEncoding.DecodeString(n.kubectl("-n", "cert-manager", "get", "secret", "private-ca", "-o", `jsonpath={.data.ca\.crt}`))

@@ -1,8 +1,8 @@
-// Command certmanager runs cert-manager's controller, webhook or cainjector, as its first
+// Command certmanager runs cert-manager's controller, webhook, cainjector or acmesolver, as its first
 // argument says, with the flags that cert-manager's chart passes by default.
 //
 // It links only the self-signed and the CA issuer: the clients of the cloud providers would
-// multiply the build time. There is no leader election.
+// multiply the build time. The build tag acme adds the ACME issuer. There is no leader election.
 package main
 
 import (
@@ -25,6 +25,7 @@ import (
 	cmapi "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	"github.com/cert-manager/cert-manager/pkg/controller"
 	"github.com/cert-manager/cert-manager/pkg/controller/cainjector"
+	"github.com/cert-manager/cert-manager/pkg/issuer/acme/http/solver"
 	"github.com/cert-manager/cert-manager/pkg/util"
 	webhookoptions "github.com/cert-manager/cert-manager/pkg/webhook/options"
 
@@ -45,10 +46,10 @@ import (
 
 func main() {
 	components := map[string]func(context.Context, *pflag.FlagSet) error{
-		"controller": runController, "webhook": runWebhook, "cainjector": runInjector,
+		"controller": runController, "webhook": runWebhook, "cainjector": runInjector, "acmesolver": runSolver,
 	}
 	if len(os.Args) < 2 || components[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: certmanager controller|webhook|cainjector [FLAG...]")
+		fmt.Fprintln(os.Stderr, "usage: certmanager controller|webhook|cainjector|acmesolver [FLAG...]")
 		os.Exit(2)
 	}
 	ctrl.SetLogger(klog.Background())
@@ -63,12 +64,14 @@ func main() {
 func runController(ctx context.Context, flags *pflag.FlagSet) error {
 	var opts controller.ContextOptions
 	flags.StringVar(&opts.ClusterResourceNamespace, "cluster-resource-namespace", "", "namespace of the Secrets of ClusterIssuers")
+	flags.StringVar(&opts.HTTP01SolverImage, "acme-http01-solver-image", "", "image of the pods that respond to HTTP-01 challenges")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		return err
 	}
 	opts.KubernetesAPIQPS, opts.KubernetesAPIBurst = 20, 50
 	opts.DefaultIssuerKind, opts.DefaultIssuerGroup = cmapi.IssuerKind, cmapi.SchemeGroupVersion.Group
 	opts.CertificateRequestMinimumBackoffDuration, opts.CertificateRequestMaximumBackoffDuration = time.Second, time.Minute
+	opts.MaxConcurrentChallenges, opts.ACMEHTTP01SolverRunAsNonRoot = 60, true
 	factory, err := controller.NewContextFactory(ctx, opts)
 	if err != nil {
 		return err
@@ -87,7 +90,21 @@ func runController(ctx context.Context, flags *pflag.FlagSet) error {
 	}
 	shared.SharedInformerFactory.Start(ctx.Done())
 	shared.KubeSharedInformerFactory.Start(ctx.Done())
+	shared.HTTP01ResourceMetadataInformersFactory.Start(ctx.Done())
 	return group.Wait()
+}
+
+func runSolver(ctx context.Context, flags *pflag.FlagSet) error {
+	var s solver.HTTP01Solver
+	flags.IntVar(&s.ListenPort, "listen-port", 8089, "port to listen on")
+	flags.StringVar(&s.Domain, "domain", "", "name to verify")
+	flags.StringVar(&s.Token, "token", "", "token of the challenge")
+	flags.StringVar(&s.Key, "key", "", "response to the challenge")
+	if err := flags.Parse(os.Args[2:]); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { os.Exit(0) })
+	return s.Listen(klog.Background())
 }
 
 func runWebhook(ctx context.Context, flags *pflag.FlagSet) error {
