@@ -14,10 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// confiningSettings make pod confinement stricter than the default in some respects and looser in
-// others.
-const confiningSettings = `  seccompDefault: true
-  allowedUnsafeSysctls: [net.core.somaxconn, "user.*"]
+// confiningSettings let pods do more than the default allows.
+const confiningSettings = `  allowedUnsafeSysctls: [net.core.somaxconn, "user.*"]
 `
 
 // printed runs a script in a pod to completion and returns its output.
@@ -45,8 +43,9 @@ func testSeccomp(t *testing.T, n *node) {
 	}
 	const script = `cat /proc/self/status | while read a b; do test "$a" = Seccomp: && echo $b; done; mkdir /tmp/x 2>/dev/null && echo made`
 	for name, test := range map[string]struct{ profile, want string }{
-		"none":       {"{}", "2\nmade\n"}, // set by seccompDefault
+		"none":       {"{}", "2\nmade\n"}, // the default
 		"unconfined": {"{seccompProfile: {type: Unconfined}}", "0\nmade\n"},
+		"privileged": {"{privileged: true}", "0\nmade\n"},
 		"runtimes":   {"{seccompProfile: {type: RuntimeDefault}}", "2\nmade\n"},
 		"ours":       {"{seccompProfile: {type: Localhost, localhostProfile: no-directories.json}}", "2\n"},
 	} {

@@ -13,11 +13,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-// TestLimitedAccountGetsNothingOfTheHost follows a CI account in the namespace "default" of a node with default settings.
+// TestLimitedAccountGetsNothingOfTheHost follows a CI account in the namespace "default" of a node with default settings,
+// apart from a registry's mirror on port 8106 of the host's address.
 func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedHost(t)
-	n := w.startNode(t)
+	n := w.startNode(t, "images: {mirrors: [{registry: registry.test, endpoints: [{url: 'http://"+hostAddress+":8106'}]}]}")
 	ci := &colleague{node: n, namespace: "default", kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
 	grant := "holdfast kubeconfig --user ci --role edit --namespace default --ports 8101 --server " + n.report().API + " --file " + ci.kubeconfig
 
@@ -77,12 +78,13 @@ func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 		ci.awaitUser("kubectl get serviceaccount default")
 		rejection(backendPod("web", "web", "hostNetwork: true,"), "violates PodSecurity")
 		mustApply(backendPod("web", "web", "") + balancer("web", 8101, ""))
-		n.eventually("the port is served", w.host.serves("127.0.0.1:8101", "web"))
+		n.eventually("the port is served", allOf(w.lan.serves(hostAddress+":8101", "web"), w.host.serves(hostAddress+":8101", "web")))
+		n.eventually("loopback is the host's", w.host.refuses("tcp", "127.0.0.1:8101"))
+		w.host.serveHTTP(t, "127.0.0.1:8101", "owner")
+		n.eventually("its server responds there", w.host.serves("127.0.0.1:8101", "owner"))
 		if port := n.getService("web").Spec.Ports[0].NodePort; port != 0 {
 			t.Errorf("got the node port %d", port)
 		}
-		out, _ := n.try("dashboard", "--port", "8101")
-		n.contains(out, "has published that port")
 	})
 
 	n.subtest("the rejection has the command that allows a port", func(*testing.T) {
@@ -91,27 +93,58 @@ func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 		command, _, _ = strings.Cut(command, `"`)
 		n.mustShell(command)
 		mustApply(balancer("second", 8102, ""))
-		n.eventually("the port is served", w.host.serves("127.0.0.1:8102", "web"))
+		n.eventually("the port is served", w.lan.serves(hostAddress+":8102", "web"))
 	})
 
-	n.subtest("the node restores the owner's Service without the account's port", func(t *testing.T) {
-		n.write("site.yaml", strings.Replace(balancer("site", 8103, ""), "{port:", "{name: a, port:", 1))
-		n.eventually("the port is served", w.host.serves("127.0.0.1:8103", "web"))
-		ci.do("kubectl patch service site --patch", `{"spec": {"type": "ClusterIP", "ports": [{"name": "b", "port": 8104}]}}`)
-		n.awaitOutput("kubectl get service site", "LoadBalancer")
-		if ports := n.getService("site").Spec.Ports; len(ports) != 1 {
-			t.Errorf("got the ports %v", ports)
+	n.subtest("a port closes while it is not listed", func(*testing.T) {
+		n.kubectl("annotate", "--overwrite", "namespace", "default", portlist.Annotation+"=8101")
+		n.awaitProblem(health.ServicePortNotListed, "second")
+		n.eventually("the port is closed", allOf(w.lan.refuses("tcp", hostAddress+":8102"), w.host.refuses("tcp", "127.0.0.1:8102")))
+		n.repair(health.ServicePortNotListed, "second")
+		n.eventually("the port is served", w.lan.serves(hostAddress+":8102", "web"))
+	})
+
+	n.subtest("a node port without a name is published once it is listed", func(*testing.T) {
+		mustApply(strings.Replace(balancer("solver", 8089, ""), "LoadBalancer", "NodePort", 1))
+		service := n.getService("solver")
+		nodePort := fmt.Sprint(service.Spec.Ports[0].NodePort)
+		n.eventually("only the cluster IP is served", allOf(w.host.serves(service.Spec.ClusterIP+":8089"), w.lan.refuses("tcp", hostAddress+":"+nodePort), n.hasErrors()))
+		n.mustShell(strings.Replace(grant, "8101", nodePort, 1))
+		n.eventually("the node port is served", w.lan.serves(hostAddress+":"+nodePort, "web"))
+	})
+
+	n.subtest("a listed range does not give away the port of a setting", func(*testing.T) {
+		n.mustShell(strings.Replace(grant, "8101", "8106-8107", 1))
+		mustApply(balancer("mirror", 8106, "") + balancer("next", 8107, ""))
+		n.contains(n.awaitProblem(health.ServicePortInUse, "mirror").Message, "the node's setting images")
+		n.eventually("only the other port is served", allOf(w.lan.serves(hostAddress+":8107", "web"), w.host.refuses("tcp", hostAddress+":8106")))
+		ci.do("kubectl delete service mirror")
+	})
+
+	named := func(service string) string { return strings.Replace(service, "{port:", "{name: a, port:", 1) }
+	n.subtest("the account cannot change the owner's Services", func(t *testing.T) {
+		n.write("site.yaml", named(balancer("site", 8103, "")))
+		n.write("charted.yaml", n.inlineChart("charted", named(balancer("charted", 8104, ""))))
+		n.eventually("the owner's ports are served on loopback too", allOf(w.host.serves("127.0.0.1:8103", "web"), w.host.serves("127.0.0.1:8104", "web")))
+		out, _ := n.try("dashboard", "--port", "8103")
+		n.contains(out, "has published that port")
+		n.awaitState("charted", "Good", "")
+		ci.do("kubectl annotate service charted meta.helm.sh/release-name-")
+		for _, name := range []string{"site", "charted"} {
+			out, err := ci.asUser("kubectl patch service "+name+" --patch", `{"spec": {"type": "ClusterIP", "ports": [{"name": "b", "port": 22}]}}`)
+			if err == nil || !strings.Contains(out, "only the owner may") {
+				t.Errorf("Service %s: got %v: %s", name, err, out)
+			}
 		}
 	})
 
-	n.subtest("a stored port that was not checked is served once it is listed", func(*testing.T) {
-		n.kubectlIn(balancer("stored", 8105, ""), "create", "-f", "-")
-		n.kubectl("annotate", "service", "stored", portlist.ChoicesAnnotation+"=all")
-		n.awaitProblem(health.ServicePortNotListed, "stored")
-		n.eventually("the port is closed", w.host.refuses("tcp", "127.0.0.1:8105"))
-		n.eventually("the owner's port is served", w.host.serves("127.0.0.1:8103", "web"))
-		n.repair(health.ServicePortNotListed, "stored")
-		n.eventually("the port is served", w.host.serves("127.0.0.1:8105", "web"))
+	n.subtest("the owner's file publishes no port that the account has left in a Service", func(*testing.T) {
+		mustApply(strings.NewReplacer("LoadBalancer", "ClusterIP", "{port:", "{name: b, port:").Replace(balancer("early", 8109, "")))
+		n.write("early.yaml", named(balancer("early", 8108, "")))
+		n.awaitProblem(health.ServicePortNotListed, "early")
+		n.eventually("only the owner's port is served", allOf(w.lan.serves(hostAddress+":8108", "web"), w.lan.refuses("tcp", hostAddress+":8109")))
+		n.kubectl("delete", "service", "early")
+		n.awaitEnd(health.ServicePortNotListed, "early")
 	})
 
 	n.subtest("the account deletes only its own claims", func(t *testing.T) {
