@@ -5,15 +5,19 @@ package e2e
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
+	"os/exec"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -63,6 +67,22 @@ func (ns netns) sendTagged(t *testing.T, source netip.Addr, to netip.AddrPort, m
 		frame := slices.Concat(mac, eth0.HardwareAddr, word(unix.ETH_P_8021Q), word(0), word(unix.ETH_P_IP), ip, udp)
 		return errors.Join(unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: eth0.Index}), unix.Close(fd))
 	})
+}
+
+// ownTable replaces a table of nftables with an empty one that no other process can change until release removes it.
+func (ns netns) ownTable(t *testing.T, table string) (release func()) {
+	t.Helper()
+	cmd := exec.Command("nsenter", "--net="+string(ns), "nft", "--interactive")
+	input, err := cmd.StdinPipe()
+	testkit.Must(t, err)
+	testkit.Must(t, cmd.Start())
+	release = sync.OnceFunc(func() { testkit.Must(t, errors.Join(input.Close(), cmd.Wait())) })
+	t.Cleanup(release)
+
+	_, err = fmt.Fprintf(input, "delete table %s; add table %[1]s { flags owner; }\n", table)
+	testkit.Must(t, err)
+	testkit.Eventually(t, "the table has an owner", func() error { return containsAll(ns.run(t, "nft list table "+table), "flags owner") })
+	return release
 }
 
 // TestForgedSourceAddresses sends datagrams between the pods of one node, which already run when the policy and a
@@ -138,6 +158,33 @@ func TestForgedSourceAddresses(t *testing.T) {
 	n.eventually("a new agent guards the running pods", guarded)
 	expect("after a restart", 0, "own", "routed")
 	expect("after a restart", 1, "own", "routed")
+
+	// The node cannot write a table that another process owns, as if the kernel did not have its family.
+	table := " holdfast-" + n.openInstance().ID
+	restartWithout := func(family string) (release func()) {
+		kill(t, n.report().PID)
+		release = w.host.ownTable(t, family+table)
+		n.up()
+		return release
+	}
+	releaseBridge := restartWithout("bridge")
+	n.eventually("the family netdev guards the pods", guarded)
+	expect("without the family bridge", 0, "own", "routed")
+	expect("without the family bridge", 1, "own", "routed")
+	n.kubectlIn(backendPod("second", "db", ""), "apply", "-f", "-")
+	second := n.running("second").Status.PodIP + ":8080"
+	n.eventually("a new pod is isolated", allOf(client.serves(second), other.drops(second)))
+
+	releaseNetdev := restartWithout("netdev")
+	n.awaitProblem(health.NetworkPolicyUnguarded, "")
+	n.kubectlIn(backendPod("third", "db", ""), "apply", "-f", "-")
+	third := n.running("third").Status.PodIP + ":8080"
+	n.eventually("the policy applies without a guard", allOf(client.serves(third), other.drops(third), n.hasNoProblem))
+
+	releaseBridge()
+	releaseNetdev()
+	n.kubectl("delete", "pod", "second", "third")
+	n.awaitEnd(health.NetworkPolicyUnguarded, "")
 
 	other.run(t, "ip address flush dev eth0 scope global; ip address add "+clientIPs[0].String()+"/24 dev eth0")
 	n.eventually("a pod that takes another's address does not replace it", allOf(other.drops(web(0)), client.serves(web(0))))
