@@ -122,7 +122,7 @@ type authorship struct {
 // recordChoices writes [portlist.ChoicesAnnotation]. A publication that the old Service has too keeps its entry.
 func recordChoices(service, old *core.Service, by authorship) {
 	published := publications(old)
-	hasOwnersAddresses := by.definition != nil && sets.New(by.definition.Spec.ExternalIPs...).HasAll(externalIPs(service)...) //nolint:staticcheck // still served
+	hasOwnersAddresses := by.definition != nil && sets.New(by.definition.Spec.ExternalIPs...).HasAll(externalIPs(service)...)
 	entries := sets.New[string]()
 	for _, port := range service.Spec.Ports {
 		var choices portlist.Choices

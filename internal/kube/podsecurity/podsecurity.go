@@ -64,7 +64,7 @@ func (p *Policy) Admits(namespace string, template *corev1.PodTemplateSpec) bool
 // a level enforces the latest "baseline" too.
 func (p *Policy) Violation(namespace string, template *corev1.PodTemplateSpec) string {
 	levels := []api.LevelVersion{p.level(namespace)}
-	if enforced := levels[0]; enforced.Level != api.LevelPrivileged && !enforced.Version.Latest() {
+	if enforced := levels[0]; enforced.Level != api.LevelPrivileged && !enforced.Latest() {
 		levels = append(levels, api.LevelVersion{Level: api.LevelBaseline, Version: api.LatestVersion()})
 	}
 

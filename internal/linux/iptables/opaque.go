@@ -128,11 +128,12 @@ func (f Family) nativeRules(table, chain string) ([]nativeRule, error) {
 		var conditions, jump []string
 		expressions, _ := nl.ParseRouteAttr(m[unix.NFTA_RULE_EXPRESSIONS]) // the kernel's messages are well-formed
 		for _, element := range expressions {
-			switch e := parseAttributes(element.Value); e.text(unix.NFTA_EXPR_NAME) {
+			e := parseAttributes(element.Value)
+			switch data := e.nested(unix.NFTA_EXPR_DATA); e.text(unix.NFTA_EXPR_NAME) {
 			case "counter":
 				// A counter is neither a condition nor a jump.
 			case "immediate":
-				verdict := e.nested(unix.NFTA_EXPR_DATA).nested(unix.NFTA_IMMEDIATE_DATA).nested(unix.NFTA_DATA_VERDICT)
+				verdict := data.nested(unix.NFTA_IMMEDIATE_DATA).nested(unix.NFTA_DATA_VERDICT)
 				if target := verdict.text(unix.NFTA_VERDICT_CHAIN); target != "" {
 					jump = []string{"-j", target}
 				} else if code := verdict[unix.NFTA_VERDICT_CODE]; len(code) == 4 && binary.BigEndian.Uint32(code) == verdictDrop {
@@ -141,7 +142,7 @@ func (f Family) nativeRules(table, chain string) ([]nativeRule, error) {
 			case "reject":
 				jump = []string{"-j", "REJECT"}
 			case "target":
-				jump = []string{"-j", e.nested(unix.NFTA_EXPR_DATA).text(unix.NFTA_TARGET_NAME)}
+				jump = []string{"-j", data.text(unix.NFTA_TARGET_NAME)}
 			default:
 				conditions = []string{"-m", "nftables"}
 			}

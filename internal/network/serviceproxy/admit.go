@@ -75,7 +75,7 @@ func (s *syncer) closedProblems() []health.Problem {
 		if rule == "" {
 			continue
 		}
-		p := hostfirewall.ClosedProblem(s.cfg.Network.family(), b.frontend.String(), rule)
+		p := hostfirewall.ClosedProblem(s.cfg.Network.family(), b.String(), rule)
 		p.Object = health.Object{Kind: "Service", Namespace: b.target.service.Namespace, Name: b.target.service.Name}
 		problems = append(problems, p)
 	}

@@ -90,10 +90,11 @@ func (s *syncer) unlistedProblems() []health.Problem {
 	ports, externalIPs := map[types.NamespacedName]portlist.List{}, map[types.NamespacedName]bool{}
 	for _, c := range s.withheld {
 		name := c.target.service
-		switch {
-		case c.condition == never:
+		switch c.condition {
+		case unconditional, optional:
+		case never:
 			externalIPs[name] = true
-		case c.condition == ifListed:
+		case ifListed:
 			ports[name] = ports[name].With(portlist.Port(int32(c.port)))
 		}
 	}
