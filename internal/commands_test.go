@@ -16,7 +16,9 @@ import (
 
 // notPrinted lists the files whose text looks like commands, but is not printed for a person to paste.
 var notPrinted = []string{
+	"linux/latechain/latechain.go",      // input of iptables-restore
 	"linux/podnet/firewall.go",          // input of iptables-restore
+	"network/serviceproxy/admit.go",     // input of iptables-restore
 	"network/serviceproxy/rules.go",     // input of iptables-restore
 	"standalone/clusterexport/files.go", // a script with functions and variables, which uses shellword.Quote
 }
