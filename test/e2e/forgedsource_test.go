@@ -184,7 +184,12 @@ func TestForgedSourceAddresses(t *testing.T) {
 	releaseBridge()
 	releaseNetdev()
 	n.kubectl("delete", "pod", "second", "third")
-	n.awaitEnd(health.NetworkPolicyUnguarded, "")
+	n.eventually("the guard returns", func() error {
+		if p, err := n.problemOf(health.NetworkPolicyUnguarded, ""); err == nil {
+			return fmt.Errorf("still %s", p)
+		}
+		return guarded()
+	})
 
 	other.run(t, "ip address flush dev eth0 scope global; ip address add "+clientIPs[0].String()+"/24 dev eth0")
 	n.eventually("a pod that takes another's address does not replace it", allOf(other.drops(web(0)), client.serves(web(0))))

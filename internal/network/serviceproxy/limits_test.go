@@ -121,6 +121,7 @@ func TestLimitedNamespaceGetsNoPortOfTheNodesServers(t *testing.T) {
 		{"baseline", "", "tcp", "localhost", "lan:3000", true},
 		{"baseline", "", "tcp", "0.0.0.0", "lan:3000", true},
 		{"baseline", "", "tcp", "nas.lan", ":3000", false},
+		{"baseline", "", "tcp", "::1", ":3000", false},
 		{"", "", "tcp", "192.0.2.1", ":3000", false},
 		{"", "", "tcp", "127.0.0.1", ":3000", false},
 	} {

@@ -80,7 +80,8 @@ func (s *syncer) serversAt(f frontend) (onLoopback, elsewhere string) {
 
 		for _, addr := range addresses {
 			switch addr = addr.Unmap().WithZone(""); {
-			case f.addr.IsValid() && f.addr != addr:
+			case f.addr.IsValid() && f.addr != addr, addr.Is6() != s.cfg.Network.isIPv6():
+			case addr == netip.IPv6Loopback(), addr == netip.IPv6Unspecified(): // No Service is served on ::1.
 			case addr.IsLoopback(), addr.IsUnspecified(): // A connection to 0.0.0.0 goes to 127.0.0.1.
 				onLoopback = server.Setting
 			case f.addr == addr, slices.Contains(s.host.addresses, addr):
