@@ -21,7 +21,7 @@ func (p *Plan) planEvictions(ctx context.Context, demands []demand, expected map
 		if d.change.newVolume || len(entries) == 0 {
 			continue
 		}
-		shortage := expected[d.disk.id] + p.session.ownTrashReserve(d.disk) - d.disk.available
+		shortage := expected[d.disk.id] + p.session.trashReserve(d.disk) - d.disk.available
 		freed, err := p.chooseEvictions(ctx, d.change, entries, shortage)
 		if err != nil {
 			return &RefusedError{Claims: []string{d.change.Volume.Claim}, Causes: []error{err}}

@@ -21,8 +21,6 @@ const (
 	ageSaveInterval = time.Hour
 	// missingDiskTimeout is how long after its expiry data is still looked for, because its disk may be unmounted.
 	missingDiskTimeout = 30 * 24 * time.Hour
-	// maxDataDiskReserve bounds the space that a trash leaves free on a disk that only stores data.
-	maxDataDiskReserve = 1 << 30
 )
 
 // TrashChanged notifies ExpireTrash that a command may have replaced data.
@@ -162,17 +160,5 @@ func mountedTrashes(e undolog.Entry) (trashes []fstrash.Trash) {
 // on the same disk is erased first, because any user can fill it with deleted claims.
 func (g *Gate) isNearlyFull(dir string) bool {
 	d, err := diskOf(dir)
-	if err != nil || (d.available >= g.ownTrashReserve(d) && !d.lacksInodes) {
-		return false
-	}
-	poolYields := (d.available < g.trashReserve(d) || d.lacksInodes) && g.poolsHaveTrash(d)
-	return !poolYields
-}
-
-// ownTrashReserve is trashReserve for a trash outside the pools. Only the node's own disk has an eviction threshold.
-func (g *Gate) ownTrashReserve(d disk) int64 {
-	if root, err := diskOf(g.cfg.Owner.Root); err == nil && root.id == d.id {
-		return g.trashReserve(d)
-	}
-	return min(d.size/20, maxDataDiskReserve)
+	return err == nil && (d.available < g.trashReserve(d) || d.lacksInodes) && !g.poolsHaveTrash(d)
 }

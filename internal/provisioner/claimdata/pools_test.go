@@ -135,7 +135,7 @@ func TestTrashReserve(t *testing.T) {
 		t.Errorf("with an empty trash: got %v MiB", got)
 	}
 	testkit.Must(t, n.pool().Delete(name, name, 0))
-	if got := reserves(); !slices.Equal(got, []uint64{19, 0}) {
+	if got := reserves(); !slices.Equal(got, []uint64{6, 0}) {
 		t.Errorf("got %v MiB, want a reserve on the disk of the trash alone", got)
 	}
 }

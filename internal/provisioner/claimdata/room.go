@@ -18,7 +18,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
@@ -95,7 +94,7 @@ func nearestExisting(path string) string {
 
 // trashReserve returns the available bytes below which the node erases the trash on a disk.
 func (g *Gate) trashReserve(d disk) int64 {
-	return ondemand.TrashReserve(d.size, g.cfg.EvictionThreshold)
+	return ondemand.TrashReserve(d.dir, d.size, g.cfg.Owner.Root, g.cfg.EvictionThreshold)
 }
 
 // poolsHaveTrash reports whether the trash of the pools on a disk contains anything. It reads all their volumes.
@@ -115,18 +114,13 @@ func (g *Gate) TrashReserve(dir string) uint64 {
 	if err != nil {
 		return 0 // the write reports it
 	}
-	reserve, hasTrash := g.trashReserve(d), g.poolsHaveTrash(d)
-	if !hasTrash {
-		reserve = g.ownTrashReserve(d)
-		hasTrash = len(g.trashPaths(topOf(fspath.Real(d.dir)))) > 0
-	}
-	if !hasTrash {
+	if !g.poolsHaveTrash(d) && len(g.trashPaths(topOf(fspath.Real(d.dir)))) == 0 {
 		return 0
 	}
 	// The margin covers what else is written before the node next checks.
 	margin := d.size / 100
 	reservedForRoot := d.free - d.available
-	return uint64(reserve + margin + reservedForRoot)
+	return uint64(g.trashReserve(d) + margin + reservedForRoot)
 }
 
 // A demand is the space that a change needs on a disk.
@@ -385,7 +379,7 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 		e.Period = 0
 		c.lacksSpace = true
 		c.erasure = erased + "once the new data is complete, because the disk has no room for the old and the new data of all claims"
-	case s.erasesEarly(*e, d, written):
+	case s.erasesEarly(d, written):
 		c.lacksSpace = true
 		c.erasure = "its present data goes to the trash, but the node will ERASE it from there at once, because the disk is nearly full"
 	default:
@@ -394,13 +388,9 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	c.Notes = append(c.Notes, c.erasure)
 }
 
-// erasesEarly reports whether the node erases the data of an entry once that many bytes are written to its disk.
-func (g *Gate) erasesEarly(e undolog.Entry, d disk, written int64) bool {
-	reserve := g.ownTrashReserve(d)
-	if e.Pool != "" {
-		reserve = g.trashReserve(d)
-	}
-	return d.lacksInodes || d.available-written < reserve
+// erasesEarly reports whether the node erases the trash on a disk once that many bytes are written to it.
+func (g *Gate) erasesEarly(d disk, written int64) bool {
+	return d.lacksInodes || d.available-written < g.trashReserve(d)
 }
 
 // trashFor returns a pool to whose trash files can be renamed from the directory of a volume, or "".

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -33,6 +35,9 @@ const (
 	evictionPercent      = 15 // the kubelet's highest default threshold, for imagefs
 	marginPercent        = 3
 	minFreeInodesPercent = 10
+	// A disk that only stores data has no eviction threshold. It is short of space below both of these limits.
+	dataDiskPercent    = 5
+	maxDataDiskReserve = 1 << 30
 )
 
 // trashPeriod returns how long the data of a volume is retained after its deletion.
@@ -126,18 +131,33 @@ func firstToYield(trash []*volume) []*volume {
 
 // spareBytes returns the free bytes of a pool's filesystem that can be used without erasing the trash.
 func (p *Provisioner) spareBytes(in *pool) int64 {
-	return in.Filesystem.Free - TrashReserve(in.Filesystem.Size, p.cfg.EvictionThreshold)
+	return in.Filesystem.Free - TrashReserve(string(in.Pool()), in.Filesystem.Size, p.cfg.Pools.Root, p.cfg.EvictionThreshold)
 }
 
-// TrashReserve returns the free bytes below which deleted volumes are erased early, on a filesystem of that size.
-// The sizes that claims request do not count, because a request costs its user nothing. evictionThreshold is as in
-// Config, and may be nil.
-func TrashReserve(size int64, evictionThreshold func(size int64) int64) int64 {
+// TrashReserve returns the free bytes below which a trash is erased early, on the filesystem of dir, which has that
+// size. The sizes that claims request do not count, because a request costs its user nothing. root is the node's root
+// directory, or "" if that is unknown. evictionThreshold is as in Config, and may be nil.
+func TrashReserve(dir string, size int64, root string, evictionThreshold func(size int64) int64) int64 {
+	if !mayCauseEviction(dir, root) {
+		return min(size/100*dataDiskPercent, maxDataDiskReserve)
+	}
 	threshold := size / 100 * evictionPercent
 	if evictionThreshold != nil {
 		threshold = evictionThreshold(size)
 	}
 	return threshold + size/100*marginPercent
+}
+
+// mayCauseEviction reports false if the kubelet is known not to watch the free space on the filesystem of dir.
+func mayCauseEviction(dir, root string) bool {
+	name, err := diskprobe.FilesystemName(dir)
+	if err != nil || root == "" {
+		return true
+	}
+	return slices.ContainsFunc([]string{"", "kubelet", "containerd"}, func(watched string) bool {
+		other, err := diskprobe.FilesystemName(filepath.Join(root, watched))
+		return err != nil || other == name
+	})
 }
 
 // makeSpace prepares the allocation of that many bytes for an image file of a namespace. If the pool cannot spare
