@@ -103,6 +103,7 @@ func (s *Server) admissionPlugins(a *api) []admissionPlugin {
 				definesClaim: s.definesClaim, serviceDefinition: s.serviceDefinition,
 			}, nil
 		}),
+		custom("HoldfastClaimsInUse", func() (admission.Interface, error) { return claimsInUsePlugin{a.client, s.definesClaim}, nil }),
 		custom("HoldfastHelmRevisions", func() (admission.Interface, error) {
 			return &helmRevisionsPlugin{isManaged: s.isManagedRelease}, nil
 		}),
