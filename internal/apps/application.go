@@ -62,6 +62,8 @@ type application struct {
 	waived string
 	// movePlans counts the running calls of PlanMove. No change is applied meanwhile.
 	movePlans atomic.Int32
+	// plannedMove is set from PlanMove until BeginMove.
+	plannedMove *plannedMove
 
 	// run says whether the workloads may run. Each of the fields below it belongs to some of its states.
 	run runState
@@ -71,6 +73,8 @@ type application struct {
 	// search and missing say which data an application lacks that is unconfirmed, or is paused and was down.
 	search  dataSearch
 	missing []datastate.Gone
+	// comparison is set while confirming follows evaluateAtRest. It is closed when that no longer needs the stop.
+	comparison <-chan struct{}
 	// downDeadline is when the pods of DownWorkloads start unchecked. It is zero once their data has been checked.
 	downDeadline time.Time
 }
@@ -262,7 +266,7 @@ func (c *Controller) readProgress(a *application) {
 
 // observe looks at the workloads of the active revision if that is due, and schedules the next look.
 func (c *Controller) observe(ctx context.Context, a *application, snapshot snapshotFunc) error {
-	if a.Active == nil || a.isSuspended() || a.run == awaitingData {
+	if a.Active == nil || a.isSuspended() || a.run == awaitingData || a.comparison != nil {
 		a.observeAt = time.Time{}
 	}
 	if !a.isObservationDue() {

@@ -52,6 +52,7 @@ func (c *Controller) circumstances(a *application, p plan) preflight.Request {
 	r.Others = c.others(a, p)
 	r.History.Neighbors = slices.Concat(c.input.staticPods, c.objectsOfOthers(a))
 	for _, other := range c.sorted() {
+		r.History.NeighborsDown = append(r.History.NeighborsDown, other.DownWorkloads...)
 		switch {
 		case other == a:
 		case len(other.KeptPlaces) > 0:
@@ -83,16 +84,15 @@ func (c *Controller) evaluate(ctx context.Context, p *plan, r preflight.Request,
 	p.edit.RestartOnChange = c.cfg.Checks.RestartsOnChange()
 	r.Edit = p.edit
 	r.Declared = c.Declarations()
-	r.History.Restores = p.to.Restored || p.wasGood
+	r.Restores = p.to.Restored || p.wasGood
 	r.History.Digest = func(image rollout.Image) string { return p.to.Pins.Get(image) } // the pull replaces the pins
-	r.History.Awaited = p.awaited
-	r.History.WithoutData = p.withoutData
+	r.History.WithoutData = p.withoutData || p.givesUpData
 
 	isOutdated := false
 	r.Pull = nil
 	if !p.pulled {
 		r.Pull = func(ctx context.Context, f preflight.Findings) error {
-			movesNoData.Store(len(f.Data.Problems) == 0 && !f.Data.Vacated && slices.Equal(f.Data.LeftBehind, p.from.LeftBehind))
+			movesNoData.Store(len(f.Data.Problems)+len(f.Data.Verified) == 0 && !f.Data.Vacated && slices.Equal(f.Data.LeftBehind, p.from.LeftBehind))
 			began := time.Now()
 			err := c.pull(ctx, p, f.Images)
 			isOutdated = time.Since(began) > rollout.PollInterval
@@ -101,7 +101,6 @@ func (c *Controller) evaluate(ctx context.Context, p *plan, r preflight.Request,
 	}
 	found, err := c.cfg.Checks.Check(ctx, r)
 	p.to.LeftBehind = found.Data.LeftBehind
-	p.awaited = found.Data.Awaited
 	p.vacated = found.Data.Vacated || (p.vacated && err != nil)
 
 	switch {

@@ -77,9 +77,9 @@ func (c *Controller) startCheck(ctx context.Context, a *application, k *check) {
 
 	p, r := k.plan, c.circumstances(a, k.plan)
 	r.LossReported = len(k.result.Data.Problems) > 0
+	r.History.Earlier = k.result.Data.Comparisons
 	c.running.Go(func() {
-		defer cancel()
-		result := c.evaluate(ctx, &p, r, &k.movesNoData)
+		result := c.evaluateAtRest(ctx, &p, r, &k.movesNoData)
 		if len(result.problems) == 0 {
 			if err := c.deleteMovedWorkloads(ctx, p.edit, r.History); err != nil {
 				result = failure(p.to.Documents[0], err)
@@ -114,6 +114,7 @@ func (k *check) collect() bool {
 	k.plan = ended.plan
 	k.result = ended.result
 	k.running = nil
+	k.cancel()
 	k.cancel = nil
 	k.conclude()
 	return true
@@ -212,9 +213,6 @@ func (a *application) collectChecks() {
 	for _, k := range a.checks() {
 		if k.collect() {
 			a.invalidate()
-			if k.change == revision.Edited {
-				a.NoteAwaited(k.plan.awaited)
-			}
 			a.desired = nil // a Secret with values may have changed that only the new revision names
 			if k.passed || len(k.immutable()) > 0 {
 				a.observeSoon()

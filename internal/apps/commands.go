@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -126,8 +124,8 @@ func (c *Controller) List(ctx context.Context) ([]control.Application, error) {
 	return c.Applications(), err
 }
 
-// RollBack returns an application to a good revision, whatever has happened to its data. If that would take the
-// application back to a volume that lacks its latest writes, the owner must name the revision.
+// RollBack returns an application to a good revision, whatever has happened to its data. It is rejected if
+// that revision has other volumes, which lack some of the present files.
 func (c *Controller) RollBack(ctx context.Context, name string, number int) (int, error) {
 	var p plan
 	var r preflight.Request
@@ -153,18 +151,16 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		return 0, err
 	}
 
-	if found := c.evaluate(ctx, &p, r, new(atomic.Bool)); len(found.problems) > 0 {
+	ctx, cancel := context.WithCancel(ctx)
+	defer c.wake.Notify()
+	defer cancel()
+	if found := c.evaluateAtRest(ctx, &p, r, new(atomic.Bool)); len(found.problems) > 0 {
 		problem := found.problems[0]
 		if len(found.Data.Problems) > 0 {
 			// The steps that copy data end with a start, which applies the files and not this revision.
 			problem.Hint = shellword.Remedyf("make the change in the files instead; %q then shows what to do with the data", shellword.Command("holdfast status", name))
 		}
 		return 0, newRejectedError(name, problem)
-	}
-	isCurrent := func(s datacheck.Switch) bool { return r.History.HasFailed && !slices.Contains(r.History.Awaited, s.To) }
-	if s := slices.DeleteFunc(datacheck.Switches(p.edit), isCurrent); len(s) > 0 && number == 0 {
-		return 0, fmt.Errorf(`application %s is unchanged: revision %d uses %s, which lacks what has since been written to %s; `+
-			`to take the newer data along, undo the edit in the files instead; to return to the older data, run %q`, name, p.to.Number, s[0].To, s[0].From, shellword.Command("holdfast rollback", name, strconv.Itoa(p.to.Number)))
 	}
 
 	return p.to.Number, c.with(ctx, name, func(ctx context.Context, a *application) error {
@@ -174,7 +170,7 @@ func (c *Controller) RollBack(ctx context.Context, name string, number int) (int
 		c.cfg.Log.Info("rolling back at the operator's request", "name", name, "revision", a.Active.Number, "to", p.to.Number)
 		c.noteReconfigurations(ctx, a, p)
 		a.Revert(new(p.to), a.desired.Digest())
-		a.NoteRollback(p.edit)
+		a.Data = a.Data.Activate(p.edit.After)
 		a.onActivated()
 		// No pod may get the old images before the record names them. A full disk must not prevent a
 		// rollback, though, so the error is left to the next round, which saves again.

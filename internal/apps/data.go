@@ -15,7 +15,7 @@ import (
 // reviewInterval is how often the node checks whether data that an edit has left behind has changed.
 const reviewInterval = time.Minute
 
-// reviewData ends the warnings and the moves that are over.
+// reviewData ends the warnings that are over.
 func (c *Controller) reviewData(ctx context.Context, a *application) {
 	facts := c.facts(a)
 	a.ReviewData(facts, a.objects)
@@ -74,14 +74,14 @@ func (a *application) leftBehindProblems() []health.Problem {
 			continue
 		}
 		at := a.placeOf(rollout.ObjectOf(l.Workload))
-		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.Message(), l.Remedy(a.Data))
+		p := at.Warning(health.DataLeftBehind, "", "since an edit, "+l.String(), datacheck.LeftBehindRemedy)
 		if at.Key != l.Workload && !helmchart.IsChart(at) {
 			p = a.withoutDocument(p)
 			p.File = "" // after a rename, the workload has been in none of the present files
 		}
 
 		if i := slices.IndexFunc(problems, func(other health.Problem) bool { return other.Object == p.Object }); i >= 0 {
-			problems[i].Message += "; " + l.Message()
+			problems[i].Message += "; " + l.String()
 		} else {
 			problems = append(problems, p)
 		}

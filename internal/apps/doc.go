@@ -5,6 +5,7 @@
 //	grouping                             sorts the documents into applications
 //	revision                             chooses the next step of each: the state machine and its store
 //	preflight, datacheck                 check a change: the one list of checks, and the rule for data
+//	staticgate                           the same rule for static pods
 //	datastate                            the state of each claim and directory; testdata/stories shows the rules
 //	pinning, rollout                     resolve its tags, and watch it
 //	applier, helmchart                   keep the API at the active revisions
@@ -31,7 +32,8 @@
 //	ports.go        reserved ports, and changes that swap ports
 //	reconfigure.go  rollouts for an edited ConfigMap or Secret; stamps.go: for any change of those, on request
 //	commands.go     the owner's commands, with suspend.go, stop.go, stopworkload.go, update.go and restart.go
-//	move.go         what "holdfast start --move-data" copies, and how far it has come
+//	move.go         what "holdfast start --move-data" copies, and whom it stops
+//	compare.go      the stop for a comparison of files that needs no command
 //	request.go      how a command's change reaches the state machine
 //	removed.go      records that outlive their files; report.go: states and problems
 //

@@ -52,7 +52,7 @@ func TestDownIsAStop(t *testing.T) {
 		"another edit":           {script: "true", edit: []string{"value: first", "value: second"}, oldPod: starts, wantRevision: 2},
 		"mv of the files":        {script: "mkdir new; mv data/* new", edit: moved, oldPod: isDeleted, wantRevision: 2},
 		"mv of the directory":    {script: "mv data new", edit: moved, oldPod: isDeleted, wantRevision: 2},
-		"a copy for a held edit": {before: moved, script: "cp -a data new", edit: moved, oldPod: starts, wantRevision: 1},
+		"a copy for a held edit": {before: moved, script: "cp -a data new", edit: moved, oldPod: isDeleted, wantRevision: 2},
 		"mv for a held edit":     {before: moved, script: "mv data new", edit: moved, oldPod: isDeleted, wantRevision: 2},
 		"a typo after a copy":    {script: "cp -a data new", edit: typo, oldPod: starts, wantRevision: 1},
 		"a typo after mv":        {script: "mkdir new; mv data/* new", edit: typo, oldPod: waits, wantRevision: 1},

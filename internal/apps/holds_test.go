@@ -27,6 +27,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/pinning"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
@@ -84,8 +85,8 @@ func TestEveryCallerHolds(t *testing.T) {
 		}},
 		"a root image": {want: "has runAsNonRoot", callers: withAgent, omitted: "the users", prepare: func(n *holdNode) { n.isRoot.Store(true) }},
 		"a VOLUME":     {old: "mountPath: /data,", new: "mountPath: /typo,", want: "declares as a VOLUME", callers: "edit start", omitted: "VOLUME directories"},
-		"hidden data": {want: "would erase", callers: "edit update rollback", omitted: "hidden volumes", prepare: func(n *holdNode) {
-			n.hiddenData.Store(&health.Problem{})
+		"data in a VOLUME": {want: "would lose its files", callers: "edit restart paused update rollback", omitted: "data in those", prepare: func(n *holdNode) {
+			testkit.WriteFile(n.t, n.dir+"/volume/table", "precious")
 		}},
 	} {
 		isOmitted := tc.callers != "" && !strings.Contains(tc.callers, "diff")
@@ -266,12 +267,12 @@ type holdNode struct {
 	api    *fake.Clientset
 	checks *preflight.Checker
 	// build is what the registry has for any tag.
-	build                atomic.Int32
-	isRoot               atomic.Bool
-	missingDisk          atomic.Pointer[health.Problem]
-	shortage, hiddenData atomic.Pointer[health.Problem]
-	held                 atomic.Pointer[[]manifest.Problem]
-	stopAgent            func()
+	build       atomic.Int32
+	isRoot      atomic.Bool
+	missingDisk atomic.Pointer[health.Problem]
+	shortage    atomic.Pointer[health.Problem]
+	held        atomic.Pointer[[]manifest.Problem]
+	stopAgent   func()
 }
 
 // startHoldNode returns a node on which the application db and some others are good.
@@ -482,6 +483,9 @@ func (holdImages) ImageVolumes(context.Context, string) ([]string, error) {
 
 func (h holdImages) Shortage() *health.Problem { return h.n.shortage.Load() }
 
-func (h holdImages) HiddenData(context.Context, *v1.Pod) *health.Problem {
-	return h.n.hiddenData.Load()
+func (h holdImages) ImageData(_ context.Context, pod *v1.Pod) []datacheck.ImageData {
+	if _, err := os.Stat(h.n.dir + "/volume"); err != nil {
+		return nil
+	}
+	return []datacheck.ImageData{{Container: pod.Spec.Containers[0].Name, Path: "/volume", Dir: h.n.dir + "/volume"}}
 }

@@ -2,17 +2,13 @@ package apps
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
@@ -50,8 +46,10 @@ type planRequest struct {
 
 	// undoes is set if the files equal the last good revision again, while a later revision is on trial or has failed.
 	undoes bool
-	// wasGood is set if any good revision in the history had the same files; see [datacheck.History.Restores].
+	// wasGood is set if any good revision in the history had the same files; see [preflight.Request.Restores].
 	wasGood bool
+	// givesUpData is set if the files have a new value of [rollout.WithoutDataAnnotation].
+	givesUpData bool
 }
 
 // A planProgress is what one attempt passes on to the next.
@@ -68,8 +66,6 @@ type planProgress struct {
 	// chartUpdates are the ranges that have a new version.
 	chartUpdates []control.ImageUpdate
 
-	// awaited is [datacheck.History.Awaited]: the volumes that an earlier attempt has found empty.
-	awaited []poddata.Location
 	// withoutData is set if the owner has run "holdfast start --without-data" for these files.
 	withoutData bool
 	// vacated is [datacheck.Result.Vacated]: a directory of the active revision is gone, so that must not start either.
@@ -117,7 +113,6 @@ func (c *Controller) planChange(a *application, change revision.Change) (plan, e
 		}
 		p := a.newPlan(*failed)
 		p.exact = true
-		p.awaited = a.Awaited()
 		return p, nil
 	case revision.Updated, revision.Restarted:
 		return a.request.plan(a), nil
@@ -133,10 +128,10 @@ func planEdit(a *application) plan {
 	p := a.newPlan(*a.desired)
 	p.refresh = a.Imported
 	p.wasGood = a.WasGood(a.desired)
-	p.awaited = a.Awaited()
+	p.givesUpData = a.HasNewValue(rollout.WithoutDataAnnotation, a.desired.Documents)
 	p.to.Pins = a.Active.Pins
 	p.to.Charts = helmchart.KeepPins(versionOf(a.desired), versionOf(cmp.Or(a.Fallback, a.Active)), versionOf(a.Active))
-	if !a.asksForRetry() {
+	if !a.HasNewValue(rollout.RetryAnnotation, a.desired.Documents) {
 		p.rejected = a.RejectedImages
 	}
 	if a.Fallback != nil {
@@ -158,18 +153,6 @@ func planEdit(a *application) plan {
 		}
 	}
 	return p
-}
-
-// asksForRetry reports whether the source gives [rollout.RetryAnnotation] a value that no revision has had.
-func (a *application) asksForRetry() bool {
-	return slices.ContainsFunc(a.desired.Documents, func(d manifest.Document) bool {
-		value := d.Meta().GetAnnotations()[rollout.RetryAnnotation]
-		hasValue := func(old manifest.Document) bool {
-			var obj metav1.PartialObjectMetadata
-			return json.Unmarshal(old.Written, &obj) == nil && obj.Annotations[rollout.RetryAnnotation] == value
-		}
-		return value != "" && !slices.ContainsFunc(a.History, func(r *revision.Revision) bool { return slices.ContainsFunc(r.Documents, hasValue) })
-	})
 }
 
 // planImages returns the unchecked plan of a revision that resolves some tags of the active revision again.

@@ -14,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/grouping"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
@@ -92,7 +91,9 @@ func Predict(ctx context.Context, cfg preflight.Config, records map[string]*revi
 		}
 
 		r := preflight.Request{Edit: edit, Sources: app.Documents, First: len(edit.Before) == 0, Preview: true, PortWaits: waits, Admitted: admitted, Whole: whole}
-		r.History = predictedHistory(app, past.Record)
+		r.History = past.DataHistory(app.Name)
+		r.History.WithoutData = past.HasNewValue(rollout.WithoutDataAnnotation, app.Documents)
+		r.Restores = wasGood(app, past.Record)
 		r.Works = past.Works()
 		if r.First {
 			rejected, err := withoutNamespace(ctx, checks.Cluster, after, all)
@@ -136,14 +137,11 @@ func keysOf(docs []manifest.Document) []manifest.Key {
 	return keys
 }
 
-// predictedHistory returns what the node knows from an application's record.
-func predictedHistory(app grouping.Application, record *revision.Record) datacheck.History {
-	h := record.DataHistory(app.Name)
-	// The digests of charts need the node's Secrets, so only the documents are compared.
-	h.Restores = slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
+// wasGood is [revision.Record.WasGood] without the digests of charts, which need the node's Secrets.
+func wasGood(app grouping.Application, record *revision.Record) bool {
+	return slices.ContainsFunc(record.History, func(r *revision.Revision) bool {
 		return record.WasGood(&revision.Revision{Documents: app.Documents, Charts: r.Charts})
 	})
-	return h
 }
 
 // withoutNamespace predicts a problem for each namespace of docs that neither exists nor would be created by all.

@@ -26,7 +26,7 @@ func TestPredictionKnowsGoodFiles(t *testing.T) {
 
 	for version, want := range map[string]bool{"v1": true, "v3": false} {
 		source := inputOf(t, "web=Deployment/web@"+version).applications[0]
-		if got := predictedHistory(source, c.apps["web"].Record).Restores; got != want {
+		if got := wasGood(source, c.apps["web"].Record); got != want {
 			t.Errorf("%s: restores good files: got %t, want %t", version, got, want)
 		}
 	}

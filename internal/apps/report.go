@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/sets"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -190,7 +191,7 @@ func (a *application) rolloutProblems(f revision.Facts) []health.Problem {
 		warn(fmt.Sprintf("application %s is held while %s is invalid", a.name, a.source.Invalid[0]), "correct that file")
 	case f.Invalid && a.source.KeptBy != "":
 		warn(fmt.Sprintf("application %s keeps its objects while %s is invalid, because that file may define them", a.name, a.source.KeptBy), "correct that file")
-	case isStopped && a.Change(f) == revision.Edited && len(a.Moves) > 0:
+	case isStopped && a.Change(f) == revision.Edited && a.isMoving():
 		warn(a.describeMove())
 	case isStopped && a.Change(f) == revision.Edited && a.lastHold.source == f.Source && len(a.lastHold.problems) > 0:
 		problems = append(problems, a.lastHoldProblems()...)
@@ -274,7 +275,6 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 	}
 	p := a.failureProblem(health.RolloutFailed, what+" does not work", a.Trial.Failure)
 	command := shellword.Remedyf("%q returns to the last good version", shellword.Command("holdfast rollback", a.name))
-	movedAway := a.Data.MovedFrom(a.Fallback.Documents, a.objects)
 	switch {
 	case a.IsRestarting():
 		p = a.failureProblem(health.RolloutFailed, "the restart has failed", a.Trial.Failure)
@@ -284,17 +284,14 @@ func (a *application) failedProblem(obstacle string) health.Problem {
 		}
 	case a.Trial.FailedBefore():
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or update the image if that is the cause", obstacle)
-	case a.back == nil && movedAway != "": // which would hold a rollback and an undo
-		p.Hint = shellword.Remedyf("it is not rolled back, because the last good version cannot be restored: its data has been moved out of %s; "+
-			"correct the file, and keep its present volumes", movedAway)
+	case datacheck.SwitchesData(rollout.Edit{Before: a.Active.Documents, After: a.Fallback.Documents}), a.back != nil && len(a.back.result.Data.Problems) > 0:
+		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or undo the edit in it, which is held until the old volumes have the present data", obstacle)
 	case obstacle == revision.Disabled:
 		// The workloads have problems of their own. A failed Helm command has no other.
 		if len(a.Active.Charts) == 0 {
 			p.Severity = health.Warning
 		}
 		p.Hint = remedy + "; " + command + `; with "automaticRollback: true" in its configuration, the node does that by itself where no data is at risk`
-	case a.back != nil && len(a.back.result.Data.Problems) > 0: // which would hold an undo too
-		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, and keep its present volumes", obstacle)
 	case a.back != nil:
 		p.Hint = shellword.Remedyf("it is not rolled back, because %s; correct the file, or undo the edit in it", obstacle)
 	default:

@@ -71,6 +71,9 @@ func (s runState) mode() revision.State {
 // setRun is the only function that changes the run state. It drops what belongs to the states before.
 func (a *application) setRun(next runState) {
 	a.run = next
+	if next != confirming {
+		a.comparison = nil
+	}
 	if next != reviving && next != stopping { // the stop of one workload may return to reviving
 		a.revived = nil
 	}
@@ -79,7 +82,6 @@ func (a *application) setRun(next runState) {
 	}
 	if next == following || next == reviving { // The pods outdate every copy of their data.
 		a.Moves = nil
-		a.StartedByOwner = false
 	}
 	if next == following {
 		a.Data = a.Data.Release()
@@ -119,7 +121,6 @@ func (a *application) checkRunning() error {
 func (c *Controller) enter(a *application, next runState, update func(*revision.Record)) error {
 	before := *a.Record
 	a.Mode = next.mode()
-	a.StartedByOwner = a.StartedByOwner && next == confirming
 	update(a.Record)
 	if a.Mode == revision.Paused || before.Mode == revision.Paused {
 		a.Repair = &revision.Repair{Since: time.Now()}
@@ -163,9 +164,9 @@ func (c *Controller) confirm(ctx context.Context, a *application) {
 // confirmedState returns the next state of an unconfirmed application.
 func (a *application) confirmedState() runState {
 	switch {
-	case a.mayChangeSoon(), !a.isDataChecked():
+	case a.mayChangeSoon(), a.isComparing(), !a.isDataChecked():
 		return confirming
-	case len(a.missing) > 0:
+	case len(a.missing) > 0, len(a.ImageData) > 0:
 		return awaitingData
 	case a.forward != nil && a.forward.plan.vacated:
 		return awaitingData // the data was moved without a stop

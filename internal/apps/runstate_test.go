@@ -30,7 +30,7 @@ func TestStateAfterAStart(t *testing.T) {
 		"no longer mounted":          {dataSearch{hasResult: true, gone: []datastate.Gone{{Data: poddata.HostPath("/old")}}}, unchanged, following},
 	} {
 		a := running(t, "shop=Deployment/web@v1").apps["shop"]
-		a.NoteStop(datastate.Found{data: {}}, "")
+		a.NoteStop(datastate.Found{data: 1}, "")
 		a.search = tc.search
 		facts := revision.Facts{Source: tc.files}
 		if tc.files == unchanged {

@@ -28,7 +28,7 @@ func (s *schedule) wakeAt(t time.Time) { s.visitAt = earliest(s.visitAt, t) }
 // whose it is when it requests a round, so those make an application due while they last.
 func (a *application) isDue() bool {
 	awaitsPlanMove := a.forward.state() == revision.CheckPassed
-	hasWork := a.request != nil || a.stop != nil || a.search.running != nil || awaitsPlanMove
+	hasWork := a.request != nil || a.stop != nil || a.search.running != nil || a.comparison != nil || awaitsPlanMove
 	return !a.isCurrent || hasWork || hasPassed(a.visitAt) || a.isObservationDue()
 }
 

@@ -242,6 +242,8 @@ func (s simApplier) Delete(_ context.Context, key manifest.Key) error {
 	}
 	if a := s.agent.w.app(key.Name); key.Name == a.name {
 		a.deployment = nil
+		a.exit()
+		a.pods = nil
 	} else {
 		a.worker = nil
 	}

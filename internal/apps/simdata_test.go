@@ -19,12 +19,12 @@ import (
 const (
 	onEmptyDir, onTemporary, withoutVolume = "on the empty hostPath", "on the temporary volume", "declares as a VOLUME"
 	portInUse, leftBehind                  = "is already used by", "no longer has"
-	onPartialCopy, goneSinceStop           = "not known to be a complete copy", "since the stop"
+	onOutdatedCopy, goneSinceStop          = "missing or different", "since the stop"
 )
 
 // triggers returns what some history must cause, or else the rules below would check nothing.
 func triggers() []string {
-	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind, onPartialCopy, goneSinceStop, immutableField, unknownClass}
+	return []string{onEmptyDir, onTemporary, withoutVolume, portInUse, leftBehind, onOutdatedCopy, goneSinceStop, immutableField, unknownClass}
 }
 
 func (w *world) noteTriggers(problems []health.Problem) {
@@ -122,33 +122,28 @@ func mountOf(spec *v1.PodSpec) (m simMount) {
 	return m
 }
 
-func (a *simApp) hasFiles(m simMount) bool {
-	return m.dir == a.dir(original) || m.dir == a.dir(copied)
-}
-
-// checkStartsWithData checks that no hold was missed. An edit that also moves the mount is applied with a warning,
-// and so is what follows from it.
+// checkStartsWithData checks that no hold was missed. An edit that changes both the volume and its path is applied with a
+// warning, and so is what follows from it.
 func (a *simApp) checkStartsWithData(p *simPod) {
 	if m := mountOf(&p.Spec); a.stateful && !a.leftData {
-		a.require(a.hasFiles(m) || m.path != dataPath, "no program starts on an empty volume where it had data")
+		a.require(m.dir == a.dir(original), "no program starts without its files")
 		a.require(!a.declaresVolume || m.path == dataPath, "no program starts without a volume at its VOLUME")
 	}
 }
 
 // checkLeftBehind checks a revision that has become active.
-func (a *simApp) checkLeftBehind(r *revision.Revision) {
+func (a *simApp) checkLeftBehind(old, r *revision.Revision) {
 	if !a.stateful {
 		a.require(len(r.LeftBehind) == 0, "an application without data leaves none behind")
 		return
 	}
 	pod, _ := r.Documents[len(r.Documents)-1].Pod()
 	m := mountOf(&pod.Spec)
-	isNamed := slices.ContainsFunc(r.LeftBehind, func(l datacheck.LeftBehind) bool {
-		return l.Path == dataPath && strings.HasSuffix(string(l.Data), a.dir(original))
-	})
-	a.require(isNamed != (m == simMount{a.dir(original), dataPath}), "a warning names the data exactly while it is not at its path")
+	isNamed := slices.ContainsFunc(r.LeftBehind, func(l datacheck.LeftBehind) bool { return strings.HasSuffix(string(l.Data), a.dir(original)) })
+	a.require(isNamed != (m.dir == a.dir(original)) || a.leftData, "a warning names the data exactly while it is not mounted")
 
-	a.leftData = a.leftData || (m.path != dataPath && !a.hasFiles(m) && !a.declaresVolume)
+	before, _ := old.Documents[len(old.Documents)-1].Pod()
+	a.leftData = a.leftData || (isNamed && m.path != mountOf(&before.Spec).path)
 }
 
 // checkHoldHasCause checks an application that has been left alone for longPause.
@@ -157,7 +152,7 @@ func (a *simApp) checkHoldHasCause() {
 		isHeldFor := func(text string) bool {
 			return view.Name == a.name && view.State == string(revision.Held) && strings.Contains(view.Message, text)
 		}
-		a.require(!isHeldFor(onEmptyDir) || a.files.volume == missing, "only an empty directory is held as empty")
+		a.require(!isHeldFor(onEmptyDir) || a.files.volume == missing || a.disks > 0, "only an empty directory is held as empty")
 		a.require(!isHeldFor(onTemporary) || a.files.volume == temporary, "only an emptyDir is held as temporary")
 		a.require(!isHeldFor(withoutVolume) || (a.declaresVolume && a.files.mountPath != dataPath), "only a VOLUME needs its mount")
 		a.require(!isHeldFor(immutableField), "a hold for an immutable field ends when the edit is undone")

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -56,22 +55,47 @@ func movedDirsOf(spec *v1.PodSpec) (dirs []string) {
 // write stores a record in both volumes of the pod that serves, if there is one.
 func (a *simApp) write() {
 	if p := a.serving(); p != nil {
-		name := fmt.Sprint("record-", len(a.acknowledged))
-		for _, dir := range movedDirsOf(&p.Spec) {
-			testkit.WriteFile(a.w.t, filepath.Join(dir, name), "")
-		}
-		a.acknowledged = append(a.acknowledged, name)
+		a.writeFrom(p)
 	}
 }
 
-// checkHasRecords checks a pod that starts.
+// writeFrom appends a record, which is one byte, to the table in both volumes of a pod.
+func (a *simApp) writeFrom(p *simPod) {
+	a.writes++
+	for _, dir := range movedDirsOf(&p.Spec) {
+		testkit.WriteFile(a.w.t, dir+"/table", strings.Repeat("r", a.writes))
+	}
+}
+
+// exit lets the program write what it has in memory, as Redis does when it stops.
+func (a *simApp) exit() {
+	switch {
+	case a.writesAtExit:
+		a.write()
+	case a.story["saves-at-exit"] != "" && a.serving() != nil:
+		a.writeFile(a.story["saves-at-exit"])
+	}
+}
+
+// checkHasRecords checks a pod that starts. This is the aim of the rule for data.
 func (a *simApp) checkHasRecords(p *simPod) {
 	for _, dir := range movedDirsOf(&p.Spec) {
-		for _, name := range append([]string{"table"}, a.acknowledged...) {
-			_, err := os.Stat(filepath.Join(dir, name))
-			a.require(err == nil, "no pod starts on data that has been moved away, or on an incomplete copy")
-		}
+		table, err := os.ReadFile(dir + "/table")
+		a.require(err == nil && len(table) == a.writes, "no program runs without a write that it had")
 	}
+}
+
+// copyBeforeEdit copies both volumes while the program runs, and then edits the files. The history decides the rest.
+func (a *simApp) copyBeforeEdit() {
+	if !a.stateful || !a.settles() {
+		return
+	}
+	a.disks++
+	testkit.Must(a.w.t, os.CopyFS(a.diskDir(a.disks, ""), os.DirFS(a.diskDir(a.files.disk, ""))))
+	if a.w.chance(2) {
+		a.write()
+	}
+	a.edit(func(f *files) { f.disk = a.disks; f.command = oneOf(a.w, right, right, wrong) })
 }
 
 // insist repeats a command that the death of the agent has interrupted.
@@ -97,7 +121,6 @@ func (a *simApp) move(how func(a *simApp, disk int)) {
 	}
 	a.require(a.w.await(3*time.Minute, hasMoved), "one stop and one start complete a move")
 	a.previousFiles = a.files
-	a.acknowledged = nil // a rollback may return to the older disk
 }
 
 // copyAsPrinted edits the files first, and follows the remedy.
@@ -128,7 +151,7 @@ func (a *simApp) copyAsPrinted(disk int) {
 	a.write()
 
 	if hasTypo {
-		err := a.call("start --move-data", func(ctx context.Context, c *Controller) error { return w.moveData(ctx, c, a.name, 0) })
+		err := a.call("start --move-data", func(ctx context.Context, c *Controller) error { return w.moveData(ctx, c, a.name, false, 0) })
 		a.require(err != nil && a.record.Mode == "", "no application is stopped for a copy that would not release its edit")
 		a.edit(func(f *files) { f.tagSuffix = "" })
 		w.pass(30 * time.Second)
@@ -143,20 +166,13 @@ func (a *simApp) advisesMove() bool {
 	})
 }
 
-// followCopyRemedy also does what the remedy asks for first. If the agent dies, it repeats the command.
+// followCopyRemedy runs the printed command. If the agent dies, it repeats that.
 func (a *simApp) followCopyRemedy() {
 	a.require(a.w.await(time.Minute, a.advisesMove), "a move is held while the old pod runs")
-	for _, p := range a.w.agent.held {
-		if match := occupiedPattern.FindStringSubmatch(string(p.Hint)); match != nil && p.Object.Name == a.name {
-			for dir := range strings.SplitSeq(match[1], " and ") {
-				testkit.Must(a.w.t, os.RemoveAll(strings.TrimPrefix(dir, "hostPath ")))
-			}
-		}
-	}
-
+	overwrite := a.advisesOverwrite()
 	a.isPausedByOwner = false
 	move := func() error {
-		return a.call("start --move-data", func(ctx context.Context, c *Controller) error { return a.w.moveData(ctx, c, a.name, 0) })
+		return a.call("start --move-data", func(ctx context.Context, c *Controller) error { return a.w.moveData(ctx, c, a.name, overwrite, 0) })
 	}
 	if move() != nil {
 		a.w.pass(tick)
@@ -165,15 +181,18 @@ func (a *simApp) followCopyRemedy() {
 	}
 }
 
-var occupiedPattern = regexp.MustCompile(`take the present files out of (.*) and run`)
+func (a *simApp) advisesOverwrite() bool {
+	return slices.ContainsFunc(a.w.agent.held, func(p health.Problem) bool {
+		return p.Object.Name == a.name && strings.Contains(string(p.Hint), "--overwrite")
+	})
+}
 
 var errCommandKilled = errors.New("the command was killed")
 
 // moveData stands in for package datamove. If limit is not 0, the command dies after that many copies. The trash of
 // a directory is DIR.trash. The caller has not locked the world.
-func (w *world) moveData(ctx context.Context, c *Controller, name string, limit int) error {
-	moves, err := c.PlanMove(ctx, name)
-	if err != nil {
+func (w *world) moveData(ctx context.Context, c *Controller, name string, overwrite bool, limit int) error {
+	if _, err := c.PlanMove(ctx, name, overwrite); err != nil {
 		return err
 	}
 	dirOf := func(l poddata.Location) string {
@@ -189,13 +208,9 @@ func (w *world) moveData(ctx context.Context, c *Controller, name string, limit 
 		names, _ := filepath.Glob(dir + "/*")
 		return slices.DeleteFunc(names, func(name string) bool { return name == except })
 	}
-	for _, m := range moves {
-		if !m.Done && !m.Replace && len(namesIn(dirOf(m.To), dirOf(m.From))) > 0 {
-			return fmt.Errorf("%s has files that no earlier move has left there", m.To)
-		}
-	}
 
-	if moves, err = c.BeginMove(ctx, name, moves); err != nil {
+	moves, err := c.BeginMove(ctx, name)
+	if err != nil {
 		return err
 	}
 	for i, m := range moves {
@@ -205,19 +220,20 @@ func (w *world) moveData(ctx context.Context, c *Controller, name string, limit 
 		if m.Done {
 			continue
 		}
-		if err := c.NoteCopy(ctx, name, m.To, false); err != nil {
-			return err
-		}
 		from, to := dirOf(m.From), dirOf(m.To)
 		testkit.Must(w.t, os.MkdirAll(to, 0o755))
 		for _, old := range namesIn(to, from) {
+			if !m.Replace {
+				return fmt.Errorf("%s already has files", m.To)
+			}
+			testkit.Must(w.t, os.RemoveAll(filepath.Join(to+".trash", filepath.Base(old))))
 			testkit.Must(w.t, os.MkdirAll(to+".trash", 0o755))
 			testkit.Must(w.t, os.Rename(old, filepath.Join(to+".trash", filepath.Base(old))))
 		}
 		for _, file := range namesIn(from, to) {
-			testkit.WriteFile(w.t, filepath.Join(to, filepath.Base(file)), "")
+			testkit.Must(w.t, exec.CommandContext(w.t.Context(), "cp", "-a", file, to).Run())
 		}
-		if err := c.NoteCopy(ctx, name, m.To, true); err != nil {
+		if err := c.NoteCopy(ctx, name, m.To); err != nil {
 			return err
 		}
 	}
@@ -280,9 +296,6 @@ func TestUndoOfMove(t *testing.T) {
 				tc.move(a, disk)
 				w.pass(tc.after)
 				a.require(!w.triggers.Has(leftBehind), "a complete move causes no warning")
-				if a.state() == revision.Good {
-					a.record.Active.LeftBehind = nil // as a day later
-				}
 				w.restartAgent()
 
 				for _, next := range []int{0, disk} {
@@ -325,6 +338,7 @@ func simulateMove(t *testing.T, policy rollout.Policy, how func(a *simApp, disk 
 		w := s.newWorld(t, rand.New(rand.NewPCG(1, 1)))
 		a := w.apps[0]
 		a.stateful, a.policy = true, policy
+		a.writesAtStart, a.writesAtExit = false, false
 		defer w.lock()()
 		defer w.killAgent()
 		w.startAgent()
@@ -339,8 +353,6 @@ func (a *simApp) copyAfterRollback(disk int) {
 	w := a.w
 	a.edit(func(f *files) { f.disk = disk; f.command = wrong })
 	a.followCopyRemedy()
-	dir := a.diskDir(disk, movedVolumes()[0])
-	testkit.WriteFile(w.t, dir+"/from-trial", "")
 	w.pass(longPause)
 	if a.policy == rollout.Never {
 		a.rollBack(0)
@@ -356,8 +368,6 @@ func (a *simApp) copyAfterRollback(disk int) {
 	a.require(a.state() == revision.Held, "a move that was rolled back needs a new copy")
 	a.write()
 	a.followCopyRemedy()
-	_, err := os.Stat(dir + ".trash/from-trial")
-	a.require(err == nil, "the remedy retains what the failed revision has written")
 }
 
 // renameWhileStopped moves the directories first, and starts the application before its files are right.

@@ -115,6 +115,7 @@ func (a *simApp) rollOut() {
 	switch {
 	case i < 0:
 		wasServing := a.serving() != nil
+		a.exit()
 		a.pods = slices.DeleteFunc(a.pods, func(p *simPod) bool { return a.stateful || !p.container.Ready })
 		if _, err := admitPod(a.w.t.Context(), "", &v1.Pod{Spec: d.Spec.Template.Spec}); err != nil {
 			a.lastFailedStart = time.Now()

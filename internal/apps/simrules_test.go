@@ -7,6 +7,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 )
@@ -28,8 +29,8 @@ type ledger struct {
 	rolledBack string
 	// leftData is set once an edit has given the application an empty volume in a way that is not held.
 	leftData bool
-	// acknowledged are the records that were written during the present move.
-	acknowledged []string
+	// writes counts the records that the program has written.
+	writes int
 	// isPausedByOwner is set from "holdfast pause" until a command for the whole application may have ended that.
 	isPausedByOwner bool
 }
@@ -56,6 +57,9 @@ func (a *simApp) onStart(p *simPod) {
 	} else {
 		a.checkStartsWithData(p)
 		a.checkHasRecords(p)
+		if a.writesAtStart {
+			a.writeFrom(p)
+		}
 	}
 	if a.stateful && a.proved != nil && a.record.Active.Number != a.proved.Number {
 		isActive := slices.Equal(args, argsOf(a.record.Active)) && p.image.digest == a.digestOf(a.record.Active)
@@ -89,7 +93,7 @@ func (a *simApp) onSave(r *revision.Record) {
 		a.checkFailure()
 	}
 	if moved && a.w.host == nil {
-		a.checkLeftBehind(r.Active)
+		a.checkLeftBehind(old.Active, r.Active)
 	}
 	if moved {
 		a.appliedAt = time.Now()
@@ -184,5 +188,6 @@ func (a *simApp) checkProgress() {
 		return
 	}
 	mayReturn := a.policy == rollout.Always || (a.policy == rollout.IfSafe && a.w.automatic && !a.stateful)
-	a.require(r.Phase != revision.Failed || !mayReturn || a.lacksPort(r.Fallback), "rule 5: a failed revision stays only for a reason")
+	hasMoved := datacheck.SwitchesData(rollout.Edit{Before: r.Active.Documents, After: r.Fallback.Documents})
+	a.require(r.Phase != revision.Failed || !mayReturn || hasMoved || a.lacksPort(r.Fallback), "rule 5: a failed revision stays only for a reason")
 }

@@ -100,7 +100,7 @@ func newSimulation(t *testing.T) *simulation {
 		s.events = append(s.events, slices.Repeat([]event{e}, e.weight)...)
 	}
 
-	for _, dir := range []string{"shop/" + original, "shop/" + copied, "wiki/" + original, "wiki/" + copied} {
+	for _, dir := range []string{"shop/" + original, "shop/" + unrelated, "wiki/" + original, "wiki/" + unrelated} {
 		testkit.WriteFile(t, filepath.Join(s.dir, dir, "table"), dir) // the sizes differ, so neither is a copy
 	}
 	for _, name := range []string{"shop", "wiki"} {
@@ -153,6 +153,8 @@ type simApp struct {
 	worker   *appsv1.Deployment
 	pods     []*simPod
 	podCount int
+	// writesAtStart and writesAtExit say when its program writes without a client.
+	writesAtStart, writesAtExit bool
 	// disks counts the moves.
 	disks int
 	// story replaces the volumes in files if the history is a story.
@@ -177,19 +179,15 @@ type files struct {
 	port int
 }
 
-// Each application has files in the directories original and copied.
-const original, copied, missing, temporary = "original", "copied", "missing", "emptyDir"
+// Each application has files in the directories original and unrelated.
+const original, unrelated, missing, temporary = "original", "unrelated", "missing", "emptyDir"
 
 const dataPath = "/data"
 
 const workerSuffix = "-worker"
 
 func (f *files) correct() {
-	volume := original
-	if f.volume == copied {
-		volume = copied
-	}
-	*f = files{version: f.version, retry: f.retry, command: right, mode: right, volume: volume, mountPath: dataPath, disk: f.disk, replicas: f.replicas}
+	*f = files{version: f.version, retry: f.retry, command: right, mode: right, volume: original, mountPath: dataPath, disk: f.disk, replicas: f.replicas}
 }
 
 func (s *simulation) newWorld(t *testing.T, random *rand.Rand) *world {
@@ -200,6 +198,7 @@ func (s *simulation) newWorld(t *testing.T, random *rand.Rand) *world {
 	for i, name := range []string{"shop", "wiki"} {
 		a := &simApp{w: w, name: name, tag: name + oneOf(w, ":latest", ":stable"), stateful: w.chance(2), declaresVolume: w.chance(2), ownPort: 80 + i}
 		a.policy = oneOf(w, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.IfSafe, rollout.Always, rollout.Never)
+		a.writesAtStart, a.writesAtExit = w.chance(3), w.chance(3)
 		a.files.correct()
 		a.previousFiles = a.files
 		a.publish(false)
@@ -235,7 +234,7 @@ func (w *world) run() {
 		a.repair()
 	}
 	for _, a := range w.apps {
-		if a.disks > 0 {
+		if a.stateful {
 			a.resetDisks()
 		}
 	}

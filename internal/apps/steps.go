@@ -58,6 +58,11 @@ func (c *Controller) advance(ctx context.Context, a *application, snapshot snaps
 	if a.isUnconfirmed() {
 		c.confirm(ctx, a)
 	}
+	if a.run == following {
+		if err := c.startStoppedForMove(ctx, a); err != nil {
+			return err
+		}
+	}
 	c.followDownloads(a) // for a check that has just begun
 	a.wakeAt(a.observeAt)
 	a.wakeAt(a.forward.wakeAt())
@@ -93,7 +98,7 @@ func (c *Controller) take(ctx context.Context, a *application, action revision.A
 		log.Error("rolling back a revision", "revision", a.Active.Number, "to", a.Fallback.Number)
 		c.noteReconfigurations(ctx, a, a.back.plan)
 		a.RollBack(new(a.back.plan.to), facts.Now)
-		a.NoteRollback(a.back.plan.edit)
+		a.Data = a.Data.Activate(a.back.plan.edit.After)
 		a.onActivated()
 	case revision.Finish:
 		a.Finish(facts.Now)
@@ -121,9 +126,6 @@ func (c *Controller) checkChange(ctx context.Context, a *application, facts revi
 		a.forward.source = facts.Source
 	}
 
-	if a.forward.change == revision.Edited {
-		a.forward.plan.awaited = a.Awaited() // The trial may have failed since the last attempt.
-	}
 	needsCheck := a.forward.change != revision.Repulled // kubectl's rollout has begun already
 	if a.Active == nil {
 		needsCheck = a.forward.plan.lacksImages() || a.forward.plan.mayHarm(c.cfg.Cluster)
@@ -193,7 +195,8 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 		a.RejectImages(a.Active, &p.to)
 	}
 	c.noteReconfigurations(ctx, a, p)
-	a.NoteEdit(p.edit, a.forward.result.Data)
+	a.Data = a.Data.Activate(p.edit.After)
+	a.ImageData = nil
 	a.Apply(&p.to, trial, time.Now())
 	if a.forward.change == revision.Edited {
 		a.noteRenamed()
@@ -209,6 +212,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	}
 
 	c.cfg.Log.Info("applying a revision", "name", a.name, "revision", a.Active.Number)
+	c.finishMoves(a, a.forward.result.Data.Verified, before.ImageData)
 	a.onActivated()
 	if p.isFirst() {
 		p.edit.After = p.to.Documents

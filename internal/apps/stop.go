@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/util/sets"
@@ -72,7 +71,7 @@ func (c *Controller) beginStop(ctx context.Context, a *application, only manifes
 	if !a.isSuspended() && a.progress.Applying && len(a.Active.Charts) > 0 {
 		return errors.New("its chart is being applied; try again when Helm has finished")
 	}
-	if err := c.cfg.Checks.CheckStop(ctx, selected(a.objects)); err != nil {
+	if err := c.cfg.Checks.CheckStop(ctx, a.name, selected(a.objects)); err != nil {
 		return err
 	}
 	snapshot := func() (*rollout.Snapshot, error) { return c.cfg.Cluster.Snapshot(ctx) }
@@ -122,11 +121,7 @@ func (c *Controller) finishStop(a *application, only manifest.Key, found datasta
 		next = reviving
 	}
 
-	isFirstStop := a.Mode != revision.Stopped && len(a.StoppedWorkloads) == 0
 	return c.enter(a, next, func(r *revision.Record) {
-		if isFirstStop {
-			r.StoppedAt = time.Now()
-		}
 		if !isWhole {
 			r.StoppedWorkloads = append(without(r.StoppedWorkloads, only), only)
 			r.DownWorkloads = without(r.DownWorkloads, only)

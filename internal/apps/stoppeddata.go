@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -100,6 +101,13 @@ func (a *application) noteMissed(missing []datastate.Gone) {
 
 // missingDataProblems returns why an application does not start, or none.
 func (a *application) missingDataProblems() []manifest.Problem {
+	if len(a.ImageData) > 0 && a.run == awaitingData && a.forward == nil {
+		data := a.ImageData[0]
+		message := fmt.Sprintf("container %s would start without its files in %s, which an unfinished move has left in %s", data.Container, data.Path, data.Dir)
+		hint := shellword.Remedyf("application %s is not started; %s; %s", a.name, datacheck.ImageDataRemedy(a.name, data.Path), datacheck.WithoutDataRemedy(a.name))
+		return []manifest.Problem{a.placeOf(rollout.ObjectOf(data.Workload)).Problem(manifest.ReasonNotApplied, "", message, hint)}
+	}
+
 	isPausedAndHeld := a.isPaused() && len(a.DownWorkloads) > 0
 	if len(a.missing) == 0 || (a.run != awaitingData && !isPausedAndHeld) {
 		return nil

@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
-	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -128,77 +127,9 @@ func TestWaitForAnEditIsNoHoldForData(t *testing.T) {
 	a := running(t, "shop=Deployment/web@v1").apps["shop"]
 	a.forward = &check{isDownloading: true, running: make(chan attempt)}
 	claim := poddata.Claim("default", "db")
-	a.NoteStop(datastate.Found{claim: {}}, "")
+	a.NoteStop(datastate.Found{claim: 1}, "")
 	a.noteMissed([]datastate.Gone{{Data: claim, Erased: true}})
 	if a.Data[claim].State != datastate.Stopped {
 		t.Error("an owner who starts over with a new image is held after its download")
-	}
-}
-
-func TestFailedMoveOffersNoUndoThatIsHeld(t *testing.T) {
-	a := running(t, "shop=Deployment/web@v1").apps["shop"]
-	a.Fallback = &revision.Revision{Number: a.Active.Number + 1}
-	a.Trial = &rollout.Trial{Failure: &rollout.Failure{}}
-	a.back = &check{}
-	for _, losses := range [][]manifest.Problem{nil, {{}}} {
-		a.back.result.Data.Problems = losses
-		if got := string(a.failedProblem("of a check").Hint); strings.Contains(got, "undo") != (len(losses) == 0) {
-			t.Errorf("with %d problems of data: got %q", len(losses), got)
-		}
-	}
-}
-
-func TestDotfilesDoNotHideAMove(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		n.whileDown("mkdir new; mv data/* new; touch data/.gitkeep")
-		for downs := range 2 {
-			n.write(n.workload("db", "/data}", "/typo}"))
-			time.Sleep(2 * downTimeout)
-			n.write(n.workload("db"))
-			time.Sleep(2 * searchInterval)
-			if !n.holdsPods() {
-				t.Fatalf("after %d downs: got %+v, want it held", downs+1, n.Applications()[0])
-			}
-			n.whileDown("true")
-		}
-	})
-}
-
-func TestEditAfterAStartOnAnEmptiedDirectoryIsAMove(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startHoldNode(t)
-		n.whileDown("mkdir new; mv data/* new")
-		n.write(n.workload("db"))
-		time.Sleep(time.Second)
-		testkit.WriteFile(t, n.dir+"/data/initialized", "empty")
-		n.write(n.workload("db", "/data}", "/new}"))
-		time.Sleep(time.Second)
-		n.stopAgent()
-		if left := n.apps["db"].Active.LeftBehind; len(left) != 1 || !left[0].Moved {
-			t.Errorf("got %+v, want a move", left)
-		}
-		if got := string(n.apps["db"].leftBehindProblems()[0].Hint); strings.Contains(got, "undo") {
-			t.Errorf("got the remedy %q, want no undo", got)
-		}
-		n.startAgent(n.cfg)
-	})
-}
-
-func TestFailedMoveOffersNoRollbackThatIsHeld(t *testing.T) {
-	for script, wantsRollback := range map[string]bool{"mv data new": false, "mkdir new; mv data/* new": false, "cp -a data new": true} {
-		synctest.Test(t, func(t *testing.T) {
-			n := startHoldNode(t)
-			n.whileDown(script)
-			n.write(n.workload("db", "/data}", "/new}"))
-			time.Sleep(time.Second)
-			n.stopAgent()
-			a := n.apps["db"]
-			a.Trial.Failure = &rollout.Failure{}
-			if got := string(a.failedProblem("of a risk").Hint); strings.Contains(got, "holdfast rollback") != wantsRollback {
-				t.Errorf("after %q: got %q", script, got)
-			}
-			n.startAgent(n.cfg)
-		})
 	}
 }

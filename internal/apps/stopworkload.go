@@ -41,7 +41,7 @@ func (c *Controller) StartWorkload(ctx context.Context, name string, workload he
 
 		stayStopped := without(without(a.stoppableWorkloads(), a.runningWorkloads()...), key)
 		if len(stayStopped) == 0 && !a.PausedByOwner {
-			return c.start(ctx, a, true)
+			return c.start(ctx, a)
 		}
 		d, _ := rollout.Find(a.objects, key)
 		return c.beginRevival(a, []manifest.Document{d}, stayStopped, gone)

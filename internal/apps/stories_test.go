@@ -130,7 +130,7 @@ func (s *story) shell(line string) {
 func (s *story) install(name string, fields []string) {
 	a := &simApp{w: s.world, name: name, story: storyFiles{}}
 	a.story.edit(fields)
-	a.stateful = len(a.story.mountPaths()) > 0
+	a.stateful = len(a.story.mountPaths()) > 0 || a.story["VOLUME"] != ""
 	a.declaresVolume = a.story["VOLUME"] == dataPath
 	a.publish(false)
 	s.apps = append(s.apps, a)
@@ -144,8 +144,13 @@ func (s *story) install(name string, fields []string) {
 
 // followRemedy runs the command that "holdfast status" prints for a move.
 func (s *story) followRemedy() {
-	s.apps[0].require(s.apps[0].advisesMove(), "a remedy has the command")
-	s.holdfast("start", []string{s.apps[0].name, "--move-data"})
+	a := s.apps[0]
+	a.require(a.advisesMove(), "a remedy has the command")
+	args := []string{a.name, "--move-data"}
+	if a.advisesOverwrite() {
+		args = append(args, "--overwrite")
+	}
+	s.holdfast("start", args)
 }
 
 // holdfast runs a command of the node, and shows its error.
@@ -158,8 +163,6 @@ func (s *story) holdfast(verb string, args []string) {
 		s.isDown = false
 		s.startAgent()
 		return
-	case "restore":
-		s.holdfast("stop", args)
 	}
 
 	name, workload, isWorkload := strings.Cut(args[0], "/")
@@ -174,15 +177,13 @@ func (s *story) holdfast(verb string, args []string) {
 			return c.StartWithoutData(ctx, name)
 		case verb == "start" && slices.Contains(args, "--move-data"):
 			defer func() { s.copiesUntilDeath = 0 }()
-			return s.moveData(ctx, c, name, s.copiesUntilDeath)
-		case verb == "restore":
-			return c.StartAfterRestore(ctx, name)
+			return s.moveData(ctx, c, name, slices.Contains(args, "--overwrite"), s.copiesUntilDeath)
 		case verb == "rollback":
 			number, _ := strconv.Atoi(args[len(args)-1]) // 0 if there is no number
 			_, err := c.RollBack(ctx, name, number)
 			return err
 		default:
-			return map[string]func(context.Context, string) error{"stop": c.Stop, "start": c.Start, "pause": c.Pause, "resume": c.Resume}[verb](ctx, name)
+			return map[string]func(context.Context, string) error{"stop": c.Stop, "start": c.Start, "pause": c.Pause, "resume": c.Resume, "restart": c.Restart}[verb](ctx, name)
 		}
 	})
 	if err != nil {

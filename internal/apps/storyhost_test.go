@@ -2,10 +2,12 @@ package apps
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +23,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -53,10 +56,12 @@ func newStoryHost(t *testing.T) *storyHost {
 	return &storyHost{t: t, root: t.TempDir(), api: api, unmounted: sets.New[string]()}
 }
 
+var rescuedDir = regexp.MustCompile(`/[^ ]*/(rescued-volumes)/[\w-]+`)
+
 // say adds a sentence to the result.
 func (h *storyHost) say(format string, args ...any) {
 	const width, indent = 120, "    "
-	text := strings.ReplaceAll(fmt.Sprintf(format, args...), h.root, "")
+	text := rescuedDir.ReplaceAllString(strings.ReplaceAll(fmt.Sprintf(format, args...), h.root, ""), "ROOT/$1/NAME")
 	for len(text) > width {
 		end := strings.LastIndex(text[:width], " ")
 		if end <= len(indent) {
@@ -184,12 +189,16 @@ func (a *simApp) storyDocuments() []manifest.Document {
 	if a.policy != rollout.IfSafe {
 		annotations = fmt.Sprintf("%s: %s", rollout.PolicyAnnotation, a.policy)
 	}
+	if value := f["without-data"]; value != "" {
+		annotations = fmt.Sprintf("%s: %s", rollout.WithoutDataAnnotation, value)
+	}
 	docs := slices.Clone(a.parse("config.yaml", fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: %s, annotations: {%s}}, data: {MODE: %q}}",
 		a.name, annotations, f["MODE"])))
 
 	var mounts, volumes string
 	for i, path := range f.mountPaths() {
-		source := "hostPath: {path: " + f[path] + "}"
+		dir, isReadOnly := strings.CutSuffix(f[path], ":ro")
+		source := "hostPath: {path: " + dir + "}"
 		if claim, isClaim := strings.CutPrefix(f[path], "claim:"); isClaim {
 			source = "persistentVolumeClaim: {claimName: " + claim + "}"
 			docs = append(docs, a.parse("claim.yaml", fmt.Sprintf(`{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %s},
@@ -197,7 +206,7 @@ func (a *simApp) storyDocuments() []manifest.Document {
 		} else if f[path] == temporary {
 			source = "emptyDir: {}"
 		}
-		mounts += fmt.Sprintf("{name: v%d, mountPath: %s},", i, path)
+		mounts += fmt.Sprintf("{name: v%d, mountPath: %s, readOnly: %t},", i, path, isReadOnly)
 		volumes += fmt.Sprintf("{name: v%d, %s},", i, source)
 	}
 
@@ -218,10 +227,6 @@ func (a *simApp) storyDocuments() []manifest.Document {
 	}
 	pod := fmt.Sprintf(`containers: [{name: main, image: %q, args: [%s], envFrom: [{configMapRef: {name: %s}}],
   resources: {requests: {cpu: %s}}, volumeMounts: [%s]}]`, image, cmp.Or(f["command"], right), a.name, cmp.Or(f["cpu"], "10m"), mounts)
-	if source := f["copy-from"]; source != "" {
-		pod += fmt.Sprintf(", initContainers: [{name: copy, image: %q, volumeMounts: [%s {name: source, mountPath: /source}]}]", image, mounts)
-		volumes += "{name: source, hostPath: {path: " + source + "}}"
-	}
 	fields := fmt.Sprintf("replicas: %s, strategy: {type: %s}", cmp.Or(f["replicas"], "1"), strategy)
 	return append(docs, deployment(a.name, fields, pod+", volumes: ["+volumes+"]")...)
 }
@@ -261,14 +266,8 @@ func (a *simApp) narrateStart(p *simPod) {
 		return
 	}
 
-	volumes := p.Spec.Volumes
-	if len(p.Spec.InitContainers) > 0 {
-		volumes = volumes[:len(volumes)-1]
-		testkit.Must(a.w.t, os.CopyFS(volumes[0].HostPath.Path, os.DirFS(a.story["copy-from"])))
-	}
-
 	var facts []string
-	for _, volume := range volumes {
+	for _, volume := range p.Spec.Volumes {
 		name, dir := a.w.host.dirOf(volume)
 		if dir != "" {
 			testkit.Must(a.w.t, os.MkdirAll(dir, 0o755))
@@ -291,17 +290,41 @@ func (a *simApp) narrateStart(p *simPod) {
 	a.w.host.say("Pod %s starts %s.", p.Name, cmp.Or(strings.Join(facts, " and "), "without a volume"))
 }
 
-// writeFile lets the running program write a file in each of its volumes.
+// writeFile lets the running program append to a file in each of its writable volumes, and in its VOLUME if that has none.
 func (a *simApp) writeFile(name string) {
 	p := a.serving()
 	if p == nil {
 		a.w.t.Fatalf("%s has no running pod", a.name)
 	}
-	for _, volume := range p.Spec.Volumes {
-		if _, dir := a.w.host.dirOf(volume); dir != "" {
-			testkit.WriteFile(a.w.t, filepath.Join(dir, name), dir)
+	var dirs []string
+	for i, volume := range p.Spec.Volumes {
+		if _, dir := a.w.host.dirOf(volume); dir != "" && !p.Spec.Containers[0].VolumeMounts[i].ReadOnly {
+			dirs = append(dirs, dir)
 		}
 	}
+	if a.declaresVolume && len(p.Spec.Volumes) == 0 {
+		dirs = []string{a.w.host.imageVolumeOf(&p.Pod)}
+	}
+
+	for _, dir := range dirs {
+		content, _ := os.ReadFile(filepath.Join(dir, name)) // The file may be new.
+		testkit.WriteFile(a.w.t, filepath.Join(dir, name), string(content)+"row\n")
+	}
+}
+
+// imageVolumeOf returns the directory that the runtime has for the VOLUME of a pod's container.
+func (h *storyHost) imageVolumeOf(pod *v1.Pod) string {
+	return filepath.Join(h.root, "runtime", pod.Name)
+}
+
+func (f simFacts) ImageData(_ context.Context, pod *v1.Pod) []datacheck.ImageData {
+	if f.w.host == nil {
+		return nil
+	}
+	if _, err := os.Stat(f.w.host.imageVolumeOf(pod)); err != nil {
+		return nil
+	}
+	return []datacheck.ImageData{{Container: "main", Path: dataPath, Dir: f.w.host.imageVolumeOf(pod)}}
 }
 
 func (a *simApp) describePods() string {

@@ -11,6 +11,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/revision"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -44,7 +45,7 @@ func (c *Controller) Resume(ctx context.Context, name string) error {
 		if !a.isPaused() {
 			return a.checkRunning()
 		}
-		return c.start(ctx, a, false)
+		return c.start(ctx, a)
 	})
 }
 
@@ -68,20 +69,10 @@ func (c *Controller) revertDrift(ctx context.Context, a *application) error {
 // Start undoes Stop, also one that is in progress or has failed. A pending edit passes its checks first. The
 // active revision passes only that of its data, in stoppeddata.go: the other checks protect serving pods, and
 // a hold would keep down the workloads that can start. A pod that cannot start reports its own cause.
-//
-// With Start, the owner says that the data which a held edit needs has been copied during the stop.
 func (c *Controller) Start(ctx context.Context, name string) error {
 	return c.with(ctx, name, func(ctx context.Context, a *application) error {
 		a.cancelStop()
-		return c.start(ctx, a, true)
-	})
-}
-
-// StartAfterRestore is Start for a command that has stopped the application for its own purpose. It releases no edit.
-func (c *Controller) StartAfterRestore(ctx context.Context, name string) error {
-	return c.with(ctx, name, func(ctx context.Context, a *application) error {
-		a.cancelStop()
-		return c.start(ctx, a, false)
+		return c.start(ctx, a)
 	})
 }
 
@@ -125,11 +116,14 @@ func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 			return errNoSource
 		}
 		a.cancelStop()
-		if err := c.start(ctx, a, false); err != nil {
+		if err := c.start(ctx, a); err != nil {
 			return err
 		}
 		a.Data = a.Data.Release()
 		a.waived = source
+		if a.runsSource() {
+			a.ImageData = nil
+		}
 		if a.forward != nil && a.forward.change == revision.Edited {
 			drop(&a.forward)
 		}
@@ -137,8 +131,8 @@ func (c *Controller) StartWithoutData(ctx context.Context, name string) error {
 	})
 }
 
-// start ends any suspension. confirmsCopy is set for a plain "holdfast start".
-func (c *Controller) start(ctx context.Context, a *application, confirmsCopy bool) error {
+// start ends any suspension.
+func (c *Controller) start(ctx context.Context, a *application) error {
 	if a.run == following {
 		return nil
 	}
@@ -147,9 +141,7 @@ func (c *Controller) start(ctx context.Context, a *application, confirmsCopy boo
 			return err
 		}
 	}
-	wasStopped := a.run == stopped || a.run == awaitingData || len(a.StoppedWorkloads) > 0
 	return c.enter(a, confirming, func(r *revision.Record) {
-		r.StartedByOwner = r.StartedByOwner || (confirmsCopy && wasStopped)
 		r.StoppedWorkloads = nil
 		r.PausedByOwner = false
 	})
@@ -170,6 +162,9 @@ func (c *Controller) StartPaused(ctx context.Context, name string) error {
 // beginRevival starts some workloads, unless their data is gone. The application is paused, and the workloads
 // stayStopped remain stopped.
 func (c *Controller) beginRevival(a *application, workloads []manifest.Document, stayStopped []manifest.Key, gone []datastate.Gone) error {
+	if len(a.ImageData) > 0 {
+		return fmt.Errorf("nothing is started, because the move of its data has not finished; repeat %q", datacheck.MoveCommand(a.name))
+	}
 	start := datastate.Start{Workloads: workloads, Gone: datastate.Concerning(workloads, gone), MayBeEdited: a.MayBeEdited(c.facts(a))}
 	if missing := a.Data.Missing(start); len(missing) > 0 {
 		a.noteMissed(missing)

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 // RestartPod stops a pod's containers gracefully, and returns once it has begun to start them in a new
@@ -44,4 +46,12 @@ func checkRestartable(pod *v1.Pod) error {
 		}
 	}
 	return nil
+}
+
+// MayRun reports false if the runtime is known to have no running container of a pod, which the kubelet need not know yet.
+func (k *Kubelet) MayRun(ctx context.Context, namespace, name string) bool {
+	pods, err := k.env.runtime.client.Pods(ctx)
+	return err != nil || slices.ContainsFunc(pods, func(pod observed.Pod) bool {
+		return pod.Namespace == namespace && pod.Name == name && slices.ContainsFunc(pod.Containers, func(c observed.Container) bool { return c.State == observed.Running })
+	})
 }

@@ -236,6 +236,9 @@ func (a *agent) restartPod(ctx context.Context, namespace, name string) error {
 	if pod == nil {
 		return fmt.Errorf(`no such pod on node %s: "holdfast status" lists them`, nodeName)
 	}
+	if data := n.sources.imageData(ctx, pod); len(data) > 0 {
+		return fmt.Errorf(`container %s would lose its files in %s, which are in a VOLUME of its image; "holdfast status" shows how to keep them`, data[0].Container, data[0].Path)
+	}
 	return n.kubelet.RestartPod(ctx, pod)
 }
 

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/apps"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/preflight"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -54,6 +55,7 @@ func (s *sources) newApplications(api *apiServer, cluster *rollout.Cluster, pars
 		DryRunPod: api.DryRunPod,
 	}, checkingAgent{Kubelet: s.kubelet, sources: s, api: api})
 	checks.Data.MissingDisk = gate.MissingDisk
+	s.data = checks.Data
 	return apps.New(apps.Config{
 		Cluster:      cluster,
 		Checks:       checks,
@@ -84,8 +86,8 @@ type checkingAgent struct {
 
 func (a checkingAgent) Shortage() *health.Problem { return a.api.Shortage() }
 
-func (a checkingAgent) HiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
-	return a.sources.hiddenData(ctx, pod)
+func (a checkingAgent) ImageData(ctx context.Context, pod *v1.Pod) []datacheck.ImageData {
+	return a.sources.imageData(ctx, pod)
 }
 
 // onImagesImported repeats the pulls for which pods and edits wait. Only an update makes a revision of a moved

@@ -3,92 +3,78 @@ package standalone
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
-	"github.com/holdfast-dev/holdfast/internal/lib/copycmd"
-	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
-// notableData is the size from which the files in an image's VOLUME are worth a warning.
+// notableData is the size from which the files in an image's VOLUME count as data.
 const notableData = 64 << 10
 
+// isData reports whether the files in a VOLUME of an image, at which no volume is mounted, are the owner's data.
+func isData(pod *v1.Pod, volume ephemeral.DeclaredVolume) bool {
+	isScratch := slices.ContainsFunc(strings.Split(volume.ContainerPath, "/"), isScratchName)
+	return volume.Written && volume.Inodes > 1 && volume.Bytes >= notableData && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && !isScratch
+}
+
+// isScratchName reports whether a directory has a usual name for temporary files, logs or caches. A name such as
+// "kafka-logs" or "datalog" is not among them: those are the data of a database.
+func isScratchName(name string) bool {
+	name = strings.ToLower(strings.TrimPrefix(name, "."))
+	names := []string{"caches", "log", "logs", "run", "scratch", "temp", "tmp", "transcode", "transcodes"}
+	return slices.Contains(names, name) || strings.HasSuffix(name, "cache") || strings.HasSuffix(name, "-tmp") || strings.HasSuffix(name, "_temp")
+}
+
 // declaredVolumeProblems reports the data that containers write to the VOLUME directories of their images.
-func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod) (problems []health.Problem) {
+func (n *node) declaredVolumeProblems(objects *workloads.Objects, pods []*v1.Pod, apps []control.Application) (problems []health.Problem) {
 	owners := sync.OnceValue(objects.Owners)
 	for _, pod := range pods {
 		for _, volume := range n.kubelet.DeclaredVolumes(pod.UID) {
-			if p, ok := declaredVolumeProblem(pod, volume); ok {
-				p.Object = owners().OfPod(pod)
-				problems = append(problems, p)
+			if isData(pod, volume) {
+				problems = append(problems, declaredVolumeProblem(owners().OfPod(pod), volume, apps))
 			}
 		}
 	}
 	return problems
 }
 
-func declaredVolumeProblem(pod *v1.Pod, volume ephemeral.DeclaredVolume) (health.Problem, bool) {
-	containers := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers)
-	i := slices.IndexFunc(containers, func(c v1.Container) bool { return c.Name == volume.Container })
-	if i < 0 || volume.Inodes <= 1 {
-		return health.Problem{}, false
-	}
-	if p, ok := hiddenVolumeProblem(pod, &containers[i], volume); ok {
-		return p, true
-	}
-
-	dir := volume.ContainerPath
-	contains := func(parent string) bool { return fspath.Within(dir, parent) }
-	disposable := []string{"/run", "/tmp", "/var/cache", "/var/log", "/var/run", "/var/tmp"}
-	if !volume.Written || volume.Bytes < notableData || pod.Spec.RestartPolicy != v1.RestartPolicyAlways || slices.ContainsFunc(disposable, contains) {
-		return health.Problem{}, false
+func declaredVolumeProblem(workload health.Object, volume ephemeral.DeclaredVolume, apps []control.Application) health.Problem {
+	remedy := shellword.Remedyf("to keep the files, copy %s into a claim, and mount that at %s; if they are scratch, mount an emptyDir there", volume.HostPath, volume.ContainerPath)
+	if i := slices.IndexFunc(apps, func(app control.Application) bool { return slices.Contains(app.Workloads, workload) }); i >= 0 {
+		remedy = datacheck.ImageDataRemedy(apps[i].Name, volume.ContainerPath)
 	}
 	return health.Problem{
 		Code:     health.DataInImageVolume,
-		Severity: health.Warning,
-		Field:    dir,
+		Severity: health.Error,
+		Object:   workload,
+		Field:    volume.ContainerPath,
 		Message: fmt.Sprintf("container %s writes to a VOLUME of its image, where no volume is mounted: "+
-			"the files are in no backup, and are erased when the container restarts", volume.Container),
-		Hint: shellword.Remedyf("to retain them, copy %s elsewhere first, and then mount a claim with that copy at %s; if they are disposable, mount an emptyDir there",
-			volume.HostPath, dir),
-	}, true
+			"the files are in no backup, and a crash or a reboot erases them", volume.Container),
+		Hint: remedy,
+	}
 }
 
-// hiddenData returns a pod's VolumeHidden problem, or nil.
-func (s *sources) hiddenData(ctx context.Context, pod *v1.Pod) *health.Problem {
-	if pod.Spec.NodeName == "" {
+// imageData measures the VOLUMEs of a pod's containers, and returns those with data. It does not set the workload.
+func (s *sources) imageData(ctx context.Context, pod *v1.Pod) (data []datacheck.ImageData) {
+	if pod.Spec.NodeName == "" || pod.Status.Phase != v1.PodRunning {
 		return nil
 	}
-	s.kubelet.MeasureFiles(ctx, pod) // Just after the agent's start, the pod has no measurement yet.
+	s.kubelet.MeasureFiles(ctx, pod)
 	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
-		if p, _ := declaredVolumeProblem(pod, volume); p.Code == health.VolumeHidden {
-			return &p
+		// A move takes the directory away, and the measurement of a large one is not repeated immediately.
+		if _, err := os.Lstat(volume.HostPath); err == nil && isData(pod, volume) {
+			data = append(data, datacheck.ImageData{Container: volume.Container, Path: volume.ContainerPath, Dir: volume.HostPath})
 		}
 	}
-	return nil
-}
-
-// hiddenVolumeProblem reports a VOLUME of an image that hides a part of a persistent volume. The node covers such a
-// VOLUME when it starts a container, but a container can outlive many upgrades.
-func hiddenVolumeProblem(pod *v1.Pod, c *v1.Container, volume ephemeral.DeclaredVolume) (health.Problem, bool) {
-	mount, _, ok := criconfig.PersistentParent(pod, c, volume.ContainerPath)
-	if !ok || volume.Hidden == "" {
-		return health.Problem{}, false
-	}
-	return health.Problem{
-		Code:     health.VolumeHidden,
-		Severity: health.Error,
-		Field:    volume.ContainerPath,
-		Message: fmt.Sprintf("container %s has these files in a VOLUME of its image, which hides volume %s: "+
-			"they are in no backup, and are erased when the container restarts", volume.Container, c.VolumeMounts[mount].Name),
-		Hint: shellword.Remedyf("stop its clients so that it writes nothing, run %q, and only then restart its pod, which then uses the copy",
-			copycmd.Copy{From: volume.HostPath, As: volume.Hidden}.Command()),
-	}, true
+	return data
 }

@@ -8,39 +8,38 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
-func TestDeclaredVolumeProblem(t *testing.T) {
-	pod := &v1.Pod{Spec: v1.PodSpec{
-		RestartPolicy: v1.RestartPolicyAlways,
-		Volumes:       []v1.Volume{{Name: "d", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{}}}},
-		Containers:    []v1.Container{{Name: "c", VolumeMounts: []v1.VolumeMount{{Name: "d", MountPath: "/db"}}}},
-	}}
-	little, much := ephemeral.Amount{Bytes: 8192, Inodes: 2}, ephemeral.Amount{Bytes: notableData, Inodes: 2}
-	for _, test := range []struct {
-		name, dir string
-		volume    ephemeral.DeclaredVolume
-		want      health.Code
-	}{
-		{"it hides a claim", "/db/data", ephemeral.DeclaredVolume{Amount: little, Hidden: "/pool/data"}, health.VolumeHidden},
-		{"but is empty", "/db/data", ephemeral.DeclaredVolume{Amount: ephemeral.Amount{Inodes: 1}, Hidden: "/pool/data"}, ""},
-		{"data without a claim", "/data", ephemeral.DeclaredVolume{Amount: much, Written: true}, health.DataInImageVolume},
-		{"a path that imitates a command", `/data, or run "touch /marker"`, ephemeral.DeclaredVolume{Amount: much, Written: true}, health.DataInImageVolume},
-		{"a PID file", "/data", ephemeral.DeclaredVolume{Amount: little, Written: true}, ""},
-		{"the files of the image", "/data", ephemeral.DeclaredVolume{Amount: much}, ""},
-		{"a cache", "/var/cache/nginx", ephemeral.DeclaredVolume{Amount: much, Written: true}, ""},
+func TestWhichVolumesHaveData(t *testing.T) {
+	pod := &v1.Pod{Spec: v1.PodSpec{RestartPolicy: v1.RestartPolicyAlways}}
+	much := ephemeral.Amount{Bytes: notableData, Inodes: 2}
+	check := func(name string, volume ephemeral.DeclaredVolume, want bool) {
+		if got := isData(pod, volume); got != want {
+			t.Errorf("%s: got %t, want %t", name, got, want)
+		}
+	}
+	check("a PID file", ephemeral.DeclaredVolume{Amount: ephemeral.Amount{Bytes: 8192, Inodes: 2}, Written: true}, false)
+	check("the files of the image", ephemeral.DeclaredVolume{Amount: much}, false)
+
+	// These are the kinds of paths that the images of home servers declare.
+	for want, paths := range map[bool]string{
+		true: "/data /config /var/lib/postgresql/data /var/lib/mysql /data/db /var/www/html /usr/src/app/upload /datalog /kafka-logs /catalog /templates",
+		false: "/tmp /run /var/tmp /var/run/postgresql /var/log/gitlab /var/cache/nginx /cache /model-cache /root/.cache " +
+			"/transcode /temp /logs /mosquitto/log /opt/emqx/log /vault/logs /unifi/run /app/tmp",
 	} {
-		test.volume.Container = "c"
-		test.volume.ContainerPath = test.dir
-		got, _ := declaredVolumeProblem(pod, test.volume)
-		if got.Code != test.want {
-			t.Errorf("%s: got %q, want %q", test.name, got.Code, test.want)
+		for path := range strings.FieldsSeq(paths) {
+			check(path, ephemeral.DeclaredVolume{Bind: ephemeral.Bind{ContainerPath: path}, Amount: much, Written: true}, want)
 		}
-		if got.Code == health.VolumeHidden && !strings.Contains(string(got.Hint), "--remove-destination") {
-			t.Errorf("%s: the remedy writes through a container's symlinks: %s", test.name, got.Hint)
-		}
-		if strings.Contains(string(got.Hint), `"touch`) {
-			t.Errorf("%s: the remedy has the image's command: %s", test.name, got.Hint)
+	}
+}
+
+func TestRemedyOfDataInAVolume(t *testing.T) {
+	db := health.Object{Kind: "Deployment", Namespace: "default", Name: "db"}
+	volume := ephemeral.DeclaredVolume{Bind: ephemeral.Bind{ContainerPath: `/data, or run "touch /marker"`}}
+	for want, apps := range map[string][]control.Application{"holdfast start shop --move-data": {{Name: "shop", Workloads: []health.Object{db}}}, "copy": nil} {
+		if got := string(declaredVolumeProblem(db, volume, apps).Hint); !strings.Contains(got, want) || strings.Contains(got, `"touch`) {
+			t.Errorf("got %q, want %q, and no command of the image", got, want)
 		}
 	}
 }

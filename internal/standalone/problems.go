@@ -120,7 +120,7 @@ func (n *node) evaluate(ctx context.Context, r control.Report) (*workloads.Objec
 		in.Refused = n.ports.Refusals(ctx, in.Objects, n.cfg.NodeName)
 		in.NextStart = n.nextStartProblems(ctx, in.Objects)
 		in.Reported = append(in.Reported, n.disposableWarnings(ctx, in.Objects, in.Pods)...)
-		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods)...)
+		in.Reported = append(in.Reported, n.declaredVolumeProblems(in.Objects, in.Pods, r.Applications)...)
 		in.Reported = append(in.Reported, n.writerWarnings(ctx, in.Objects, in.Pods)...)
 	}
 	in.LoadedImages = n.loadedImages(ctx, r)

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps"
 	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/gitrepo"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
 	"github.com/holdfast-dev/holdfast/internal/apps/kustomize"
@@ -24,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/apps/secretfiles"
 	"github.com/holdfast-dev/holdfast/internal/apps/sops"
+	"github.com/holdfast-dev/holdfast/internal/apps/staticgate"
 	"github.com/holdfast-dev/holdfast/internal/apps/writers"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
@@ -54,6 +56,8 @@ type sources struct {
 	repository *gitrepo.Repository // nil unless one is or was configured
 	url        *manifesturl.URL    // nil unless configured
 	apps       *apps.Controller
+	data       *datacheck.Checker
+	staticGate *staticgate.Gate
 	objects    *applier.Applier
 	events     *manifestevents.Recorder
 	writers    *writers.Arbiter
@@ -113,6 +117,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 	api.ConnectCharts(s.charts.Manages)
 	api.ConnectClaims(s.definesClaim)
 	api.ConnectServices(s.serviceDefinition)
+	s.staticGate = s.newStaticGate()
 	s.dir = manifestdir.New(manifestdir.Config{
 		Dir:        env.cfg.ManifestDir,
 		Recursive:  true,
@@ -124,7 +129,7 @@ func newSources(env *environment, api *apiServer, runtime *privateRuntime, servi
 		Quiet:      manifestdir.DefaultQuiet,
 		Parser:     parser,
 		Check:      check,
-		Gate:       k.ImageGate(),
+		Gate:       s.staticGate,
 		Kustomize:  kustomize.BuildWithLog(env.logger(componentManifests)),
 		Publish:    s.publishDir,
 		Metrics:    env.metrics,
@@ -175,6 +180,7 @@ func (s *sources) newCharts(api *apiServer, cluster *rollout.Cluster, parser *ma
 func (s *sources) addReaders(g *rungroup.Group) {
 	g.Add("charts", s.charts.Run)
 	g.Add("applications", s.apps.Run)
+	g.Add("static pod edits", s.staticGate.Run)
 	g.Add(componentManifests, s.env.status.Track(componentManifests, s.dir.Run, nil))
 	if s.repository != nil {
 		g.Add("repository", s.repository.Run)

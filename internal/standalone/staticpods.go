@@ -1,12 +1,17 @@
 package standalone
 
 import (
+	"context"
 	"errors"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
+	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/apps/staticgate"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
 // staticPods returns the pods in the manifest directory, repository and URL. They must not be modified.
@@ -41,4 +46,25 @@ func (a *agent) staticHostVolumes() ([]hostvolume.Volume, error) {
 		return nil, errors.New("the manifest directory has not been read")
 	}
 	return n.sources.staticHostVolumes(), nil
+}
+
+// newStaticGate returns the gate that delays the edit of a static pod for its images and for its data.
+func (s *sources) newStaticGate() *staticgate.Gate {
+	return staticgate.New(staticgate.Config{
+		Inner: s.kubelet.ImageGate(),
+		Check: func(ctx context.Context, e rollout.Edit, h datacheck.History) (datacheck.Result, error) {
+			return s.data.Check(ctx, e, h)
+		},
+		Inspect: func(ctx context.Context, d manifest.Document) (bool, []datacheck.ImageData) {
+			name := d.Key.Name + "-" + s.env.cfg.NodeName
+			var data []datacheck.ImageData
+			if pod := findPod(s.kubelet.Pods(), d.Key.Namespace, name, s.env.cfg.NodeName); pod != nil {
+				data = s.imageData(ctx, pod)
+			}
+			for i := range data {
+				data[i].Workload = d.Key
+			}
+			return s.kubelet.MayRun(ctx, d.Key.Namespace, name), data
+		},
+	})
 }

@@ -22,12 +22,8 @@ func TestCheck(t *testing.T) {
 		return scaled(replicas, runs("StatefulSet "+name, "app", "/data=template:data"))
 	}
 	pinned := func(digest string) History { return History{Digest: func(rollout.Image) string { return digest }} }
-	withInit := func(mounts string) string {
-		return strings.Replace(app("/data=claim:new", "/old=claim:old"), "containers:", "initContainers: [{name: copy, image: sh, volumeMounts: ["+mounts+"]}], containers:", 1)
-	}
-	withChown := func(mount string) string {
-		return strings.Replace(app(mount), "containers:", "initContainers: [{name: init, image: sh, args: [chown], volumeMounts: [{name: v0, mountPath: /data}]}], containers:", 1)
-	}
+	const perPod, readOnly = `,subPathExpr: "$(POD)"`, ",readOnly: true"
+	const inSub = "mkdir old/sub; touch old/sub/f"
 
 	runDataCases(t, map[string]dataCase{
 		"a new version":                  {before: onClaim, after: runs("app", "app:2", "/data/=claim:old"), want: "applied"},
@@ -48,41 +44,46 @@ func TestCheck(t *testing.T) {
 		"a missing directory":      {before: onHost, after: app("/data=host:odl"), want: "held: empty hostPath /HOST/odl"},
 		"a new filesystem":         {before: onHost, after: app("/data=host:new"), prepare: "mkdir -p new/lost+found", want: "held"},
 		"a missing subPath":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), want: "held: empty claim default/old/sub"},
-		"nothing is saved yet":     {before: onHost, after: app("/data=host:new"), prepare: "rm old/table", want: "held"},
-		"a typo after mv":          {before: onHost, after: app("/data=host:nwe"), prepare: "mv old new", want: "held: hostPath /HOST/old no longer exists"},
 		"a renamed workload":       {before: onClaim, after: runs("site", "app:2", "/data=claim:new") + newClaim, want: "held"},
+		"another image":            {before: onClaim, after: runs("app", "fork", "/data=emptyDir"), want: "held"},
+		"another image and name":   {before: onClaim, after: runs("site", "fork", "/data=claim:new") + newClaim, want: "held"},
+		"two volumes are swapped":  {before: app("/a=host:a", "/b=host:b"), after: app("/a=host:b", "/b=host:a"), prepare: "touch a/rows", want: `held: "rows" missing`},
 		"a renamed StatefulSet":    {before: set("a", 2), after: set("b", 2), want: "held: data-b-1 at /data, while its data is in claim default/data-a-1"},
 		"the old claim moves away": {before: onClaim, after: app("/data=claim:new", "/old=claim:old") + newClaim, want: "held"},
 		"a static volume of another class than the default": {
 			before: onClaim, after: app("/data=claim:new") + newClaim + staticVolume("pv", "old"), want: "held",
 		},
 
-		"a copy":                      {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new", want: "warned"},
-		"it never had a file":         {before: onHost, after: app(), prepare: "rm old/table", want: "applied"},
-		"other files":                 {before: onHost, after: app("/data=host:new"), prepare: "mkdir new; echo other >new/table", want: "warned: Deployment default/app no longer has hostPath /HOST/old at /data"},
-		"mv":                          {before: onHost, after: app("/data=host:new"), prepare: "mv old new", want: "applied"},
+		"a copy":                     {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new", want: "applied"},
+		"a copy with new times":      {before: onHost, after: app("/data=host:new"), prepare: "cp -r old new; touch -d 2001-01-01 new/table", want: "applied"},
+		"a copy next to other files": {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new; touch new/other", want: "applied"},
+		"a copy in a subdirectory":   {before: onHost, after: app("/data=host:old/a/b"), prepare: "mkdir -p old/a/b; cp -a old/table old/a/b", want: "applied"},
+		"a copy of a single file":    {before: onHost, after: app("/data=host:new"), prepare: "rm -r old; echo 1 >old; cp old new", want: "applied"},
+		"a copy of each pod's files": {before: app("/data=host:old" + perPod), after: app("/data=host:new" + perPod), prepare: "cp -a old new", want: "applied"},
+		"a copy without what a mount covers": {
+			before: app("/data=host:old", "/data/a/cache=emptyDir"), after: app("/data=host:new", "/data/a/cache=emptyDir"),
+			prepare: "cp -a old new; mkdir -p old/a/cache", want: "applied",
+		},
+		"no files":            {before: onHost, after: app("/data=host:new"), prepare: "rm old/table; mkdir old/lost+found", want: "applied"},
+		"it never had a file": {before: onHost, after: app(), prepare: "rm old/table", want: "applied"},
+		"mv":                  {before: onHost, after: app("/data=host:new"), prepare: "mv old new", want: "applied"},
+
+		"an outdated copy":                  {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new; echo more >>old/table", want: `held: "table" missing or different`},
+		"another single file":               {before: onHost, after: app("/data=host:new"), prepare: "rm -r old; echo 1 >old; echo 22 >new", want: `held: "old" missing`},
+		"a copy one level too deep":         {before: onHost, after: app("/data=host:new"), prepare: "mkdir new; cp -a old new", want: "held"},
+		"what a killed command has written": {before: onHost, after: app("/data=host:new"), prepare: "mkdir -p new/.holdfast-import/new", want: "held: the empty"},
+
+		"a reader of other files":  {before: app("/tv=host:a" + readOnly), after: app("/tv=host:b" + readOnly), prepare: "mkdir b; touch b/film", want: "applied"},
+		"a reader of nothing":      {before: app("/tv=host:a" + readOnly), after: app("/tv=host:b" + readOnly), want: "held: the empty"},
+		"a reader without a mount": {before: app("/tv=host:a" + readOnly), after: app(), want: "applied"},
+
+		"a copy from an export":       {before: app("/data=nfs:a"), after: app("/data=host:new"), prepare: "mkdir new; touch new/f", want: "warned"},
 		"another export":              {before: app("/data=nfs:a"), after: app("/data=nfs:b"), want: "warned"},
 		"a subPathExpr":               {before: onClaim, after: app(`/data=claim:old,subPathExpr: "$(POD)"`), want: "warned"},
-		"another image":               {before: onClaim, after: runs("app", "fork", "/data=emptyDir"), want: "warned"},
 		"no replicas":                 {before: onClaim, after: scaled(0, app("/data=claim:new")) + newClaim, want: "warned"},
 		"a data source":               {before: onClaim, after: app("/data=claim:new") + claimDoc("new", "dataSource: {kind: PersistentVolumeClaim, name: old}"), want: "warned"},
 		"a recovery":                  {before: onClaim, after: app("/data=claim:new") + strings.Replace(newClaim, "name:", "annotations: {holdfast.dev/recover-volume: pvc-1}, name:", 1), want: "warned"},
-		"a Job copies it":             {before: onClaim, after: app("/data=claim:new") + newClaim + runs("Job copy", "sh", "/a=claim:old", "/b=claim:new"), want: "warned"},
-		"an init container copies it": {before: onClaim, after: withInit("{name: v0, mountPath: /to}, {name: v1, mountPath: /from}") + newClaim, want: "warned"},
-		"an init container cannot":    {before: onClaim, after: withInit("{name: v0, mountPath: /to}") + newClaim, want: "held"},
-
-		"an init container that was there": {
-			before: withChown("/data=claim:old"), after: withChown("/data=claim:old,subPath: typo"), want: "held: empty claim default/old/typo",
-		},
-		"the same in a new version": {
-			before: withChown("/data=claim:old"), after: strings.Replace(withChown("/data=claim:old,subPath: typo"), "image: sh", `image: "sh:2"`, 1), want: "held",
-		},
-		"the same with a new command": {
-			before: withChown("/data=claim:old"), after: strings.Replace(withChown("/data=claim:old,subPath: new"), "[chown]", "[mv]", 1), want: "warned",
-		},
-		"a Job that has run": {
-			before: onClaim + runs("Job chown", "sh", "/a=claim:old"), after: app("/data=claim:old,subPath: typo") + runs("Job chown", "sh", "/a=claim:old"), want: "held",
-		},
+		"a Job may copy it":           {before: onClaim, after: app("/data=claim:new") + newClaim + runs("Job copy", "sh", "/a=claim:old", "/b=claim:new"), want: "held"},
 		"the owner gives the data up": {before: onClaim, after: app("/data=emptyDir"), history: History{WithoutData: true}, want: "applied"},
 
 		"a removed workload":           {before: onClaim + db(), after: db(), want: "warned: claim default/old"},
@@ -92,28 +93,21 @@ func TestCheck(t *testing.T) {
 		"a client replaces the server": {before: db("/data=claim:old"), after: runs("Job dump", "db"), want: "warned"},
 
 		"away from a VOLUME":       {before: db("/data=claim:old"), after: runs("db", "db:2", "/date=claim:old"), want: "held: no volume at /data, which its image declares"},
-		"away from above a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/gp=claim:old"), want: "held: no volume at /pg/data"},
+		"away from above a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/gp=claim:old"), prepare: "mkdir old/data; touch old/data/f", want: "held: no volume at /pg/data"},
 		"to above a VOLUME":        {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), want: "held: empty claim default/old/data at /pg/data"},
-		"the same with its files":  {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), prepare: "mkdir old/data; mv old/table old/data", want: "warned"},
+		"the same with its files":  {before: runs("db", "pg:17", "/pg/data=claim:old"), after: runs("db", "pg:17", "/pg=claim:old"), prepare: "mkdir old/data; mv old/table old/data", want: "applied"},
 		"a ConfigMap at a VOLUME":  {before: db("/data=claim:old"), after: db("/data=config"), want: "held"},
-		"to a VOLUME":              {before: db("/date=claim:old"), after: db("/data=claim:old"), want: "warned"},
+		"to a VOLUME":              {before: db("/date=claim:old"), after: db("/data=claim:old"), want: "applied"},
 		"a VOLUME by its digest":   {before: onClaim, after: app(), history: pinned("sha256:2"), want: "held"},
 		"a VOLUME by its ID":       {before: onClaim, after: app(), history: pinned("sha256:3"), want: "held"},
 		"a VOLUME of a moved tag":  {before: db("/data=claim:old"), after: db(), history: pinned("sha256:1"), want: "warned"},
 
-		"a volume over a VOLUME": {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/pg=claim:old", "/pg/data=emptyDir"), prepare: "mkdir old/data; touch old/data/f", want: "held"},
-		"a volume over files":    {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), prepare: "mkdir old/cache; touch old/cache/f", want: "warned: claim default/old/cache"},
-		"a volume over nothing":  {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), want: "applied"},
-
-		"a return to an emptyDir":         {before: onClaim, after: app("/data=emptyDir"), history: History{Restores: true}, want: "warned"},
-		"a return to no volume":           {before: db("/data=claim:old"), after: db(), history: History{Restores: true}, want: "warned"},
-		"a return to an empty directory":  {before: onHost, after: app("/data=host:first"), prepare: "mkdir first", history: History{Restores: true}, want: "warned"},
-		"a return to a deleted directory": {before: onHost, after: app("/data=host:first"), history: History{Restores: true}, want: "held"},
-		"a return to a deleted claim":     {before: onClaim, after: app("/data=claim:new") + newClaim, history: History{Restores: true}, want: "held"},
-
-		"it has never worked":        {before: onClaim, after: app("/data=claim:old,subPath: sub"), history: History{HasFailed: true, NeverWorked: true}, want: "applied"},
-		"it has failed without data": {before: onHost, after: app("/data=host:new"), prepare: "rm -r old", history: History{HasFailed: true}, want: "applied"},
-		"it has failed on its data":  {before: onHost, after: app("/data=host:new"), history: History{HasFailed: true}, want: "held"},
+		"a volume over a VOLUME":     {before: runs("db", "pg:17", "/pg=claim:old"), after: runs("db", "pg:17", "/pg=claim:old", "/pg/data=emptyDir"), prepare: "mkdir old/data; touch old/data/f", want: "held"},
+		"a volume over files":        {before: onClaim, after: app("/data=claim:old", "/data/sub=host:new"), prepare: inSub, want: "held: claim default/old/sub"},
+		"a volume over its copy":     {before: onClaim, after: app("/data=claim:old", "/data/sub=host:new"), prepare: inSub + "; cp -a old/sub new", want: "applied"},
+		"a volume over nothing":      {before: onClaim, after: app("/data=claim:old", "/data/cache=emptyDir"), want: "applied"},
+		"an inner volume is dropped": {before: app("/data=host:old", "/data/sub=host:inner"), after: onHost, want: "held: the empty hostPath /HOST/old/sub"},
+		"mounts are merged":          {before: app("/a=host:all/a", "/b=host:all/b"), after: app("/data=host:all"), want: "applied"},
 	})
 }
 
@@ -128,21 +122,21 @@ func TestRealEdits(t *testing.T) {
 	site := app("/etc/a=config,subPath: a", "/etc/b=config,subPath: b")
 
 	runDataCases(t, map[string]dataCase{
-		"a corrected mountPath":             {before: app("/config=claim:state"), after: app("/opt/app/config=claim:state"), want: "warned"},
-		"a share at a new path":             {before: db("/data=claim:state", "/downloads=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "warned"},
-		"a share one level down":            {before: db("/data=claim:state", "/media=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "warned"},
-		"a subPath of a library":            {before: app("/books=claim:share"), after: app("/books=claim:share,subPath: books"), prepare: "mkdir share/books; touch share/books/a", want: "warned"},
-		"a mount widened to the VOLUME":     {before: db("/data/content=claim:state"), after: state, want: "warned"},
-		"a major upgrade with its new path": {before: runs("db", "pg:17", "/pg/data=claim:state"), after: runs("db", "pg:18", "/pg/=claim:state"), want: "warned"},
+		"a corrected mountPath":             {before: app("/config=claim:state"), after: app("/opt/app/config=claim:state"), want: "applied"},
+		"a share at a new path":             {before: db("/data=claim:state", "/downloads=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "applied"},
+		"a share one level down":            {before: db("/data=claim:state", "/media=claim:share"), after: db("/data=claim:state", "/media/downloads=claim:share"), want: "applied"},
+		"a subPath of a library":            {before: app("/books=claim:share"), after: app("/books=claim:share,subPath: books"), prepare: "mkdir share/books; touch share/books/a", want: "held"},
+		"a mount widened to the VOLUME":     {before: db("/data/content=claim:state"), after: state, want: "applied"},
+		"a major upgrade with its new path": {before: runs("db", "pg:17", "/pg/data=claim:state"), after: runs("db", "pg:18", "/pg/=claim:state"), want: "applied"},
 		"a major upgrade by the tag alone":  {before: runs("db", "pg:17", "/pg/data=claim:state"), after: runs("db", "pg:18", "/pg/data=claim:state"), want: "applied"},
-		"another image at its own VOLUME":   {before: state, after: runs("db", "other-db", "/other=claim:state"), want: "warned"},
+		"another image at its own VOLUME":   {before: state, after: runs("db", "other-db", "/other=claim:state"), want: "applied"},
 		"another database on a new claim":   {before: state, after: runs("sql", "other-db", "/other=claim:new") + claimDoc("new", ""), want: "warned: claim default/state"},
 
 		// Whether the new pods may run beside the old ones is decided when they start.
 		"a worker or a copy": {before: state, after: state + runs("worker", "db", "/data=claim:state"), want: "applied"},
 		"more replicas":      {before: state, after: scaled(3, state), want: "applied"},
 
-		"a claim that names its volume":      {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), prepare: "cp -a state copy", want: "warned"},
+		"a claim that names its volume":      {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), prepare: "cp -a state copy", want: "applied"},
 		"a claim that names an empty volume": {before: state, after: db("/data=claim:new") + static("new", "volumeName: pv", "copy"), want: "held"},
 		"a new claim for the same directory": {before: state, after: db("/data=claim:new") + static("new", "", "state"), want: "applied"},
 		"a new claim of another class":       {before: state, after: db("/data=claim:new") + claimDoc("new", "storageClassName: fast"), want: "held"},
@@ -153,10 +147,11 @@ func TestRealEdits(t *testing.T) {
 		},
 		"a StatefulSet on the same claim": {before: state, after: runs("StatefulSet db", "db", "/data=claim:state"), want: "applied"},
 		"a sidecar becomes a Deployment":  {before: runs("app", "db", "/data=claim:state"), after: app() + state, want: "applied"},
-		"another read-only share":         {before: app("/tv=claim:a,readOnly: true"), after: app("/tv=claim:b,readOnly: true") + claimDoc("b", ""), want: "applied"},
+		"another read-only share":         {before: app("/tv=claim:a,readOnly: true"), after: app("/tv=claim:b,readOnly: true") + static("b", "", "b"), prepare: "mkdir b; touch b/film", want: "applied"},
 
 		"a dropped mount":             {before: app("/config=claim:state"), after: app(), want: "warned: claim default/state at /config"},
 		"a dropped mount at a VOLUME": {before: state, after: db(), want: "held"},
+		"the same with its claim":     {before: state + claimDoc("state", ""), after: db(), want: "warned"},
 		"a removed key":               {before: site + settings("a: x, b: x"), after: site + settings("a: x"), want: `warned: the key "b" of ConfigMap default/settings at /etc/b`},
 		"a key that was never there":  {before: site + settings("a: x"), after: site + settings("a: z"), want: "applied"},
 	})
@@ -169,7 +164,7 @@ func TestVacated(t *testing.T) {
 		t.Error("data that is in place counts as moved")
 	}
 	n.shell("mv old new")
-	if !n.check(History{}, typo).Vacated {
+	if !n.check(History{Table: stoppedWith(poddata.HostPath(n.host + "/old"))}, typo).Vacated {
 		t.Error("the applied revision may start on a directory that has been moved")
 	}
 }
@@ -221,16 +216,17 @@ func TestLeftBehindExpires(t *testing.T) {
 // TestLeftBehindEnds applies a series of edits, and expects the outcome of the last.
 func TestLeftBehindEnds(t *testing.T) {
 	at := func(path string) string { return runs("app", "app", path+"=claim:old") }
+	none := runs("app", "app")
 	backup := runs("backup", "sh", "/data=claim:old")
 	site := runs("app", "app", "/etc/a=config,subPath: a")
 	for name, tc := range map[string]struct {
 		versions []string
 		want     string
 	}{
-		"an unrelated edit":         {[]string{at("/data"), at("/date"), scaled(2, at("/date"))}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
-		"another workload has it":   {[]string{at("/data") + backup, at("/date") + backup, at("/date") + scaled(2, backup)}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
-		"a correction":              {[]string{at("/data"), at("/date"), at("/data")}, "applied"},
-		"a second attempt":          {[]string{at("/data"), at("/date"), at("/dat"), at("/data")}, "applied"},
+		"an unrelated edit":         {[]string{at("/data"), none, scaled(2, none)}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
+		"another workload has it":   {[]string{at("/data") + backup, none + backup, none + scaled(2, backup)}, "warned: [Deployment default/app no longer has claim default/old at /data]"},
+		"a correction":              {[]string{at("/data"), none, at("/data")}, "applied"},
+		"a return at another path":  {[]string{at("/data"), none, at("/srv")}, "applied"},
 		"the key stays missing":     {[]string{site + settings("a: x"), site + settings("b: x"), site + settings("c: x")}, `warned: [Deployment default/app no longer has the key "a" of ConfigMap default/settings at /etc/a]`},
 		"the key returns":           {[]string{site + settings("a: x"), site + settings("b: x"), site + settings("a: x")}, "applied"},
 		"the key is no longer used": {[]string{site + settings("a: x"), site + settings("b: x"), runs("app", "app") + settings("b: x")}, "applied"},
@@ -304,5 +300,56 @@ func TestMoveWithoutReplicasIsHeldAtTheStart(t *testing.T) {
 	n.shell("cp -a old new")
 	if got := n.outcome(n.check(parked, onNew)); strings.HasPrefix(got, "held") {
 		t.Errorf("after the copy: got %q, want it applied", got)
+	}
+}
+
+// TestWriters checks a move to a complete copy while some workloads may write.
+func TestWriters(t *testing.T) {
+	for name, tc := range map[string]struct {
+		source, neighbor string
+		isRunning        bool
+		history          History
+		want             string
+		wantsStop        bool
+	}{
+		"none":                        {want: "applied"},
+		"its own pod":                 {isRunning: true, want: "applied", wantsStop: true},
+		"its own pod after a stop":    {isRunning: true, history: History{CannotStop: true}, want: "held"},
+		"a pod that writes an export": {source: "nfs:a", isRunning: true, want: "held"},
+		"a neighbor":                  {neighbor: "host:old/part", want: "held"},
+		"a neighbor that reads":       {neighbor: "host:old,readOnly: true", want: "applied"},
+		"a neighbor that has moved":   {neighbor: "host:new", want: "applied"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newDataNode(t, runs("app", "app", "/data=host:old"))
+			n.shell("cp -a old new")
+			if tc.source != "" {
+				n.applied = n.parse(runs("app", "app", "/data="+tc.source))
+			}
+			if tc.isRunning {
+				n.run(n.applied[0])
+			}
+			if tc.neighbor != "" {
+				n.others = n.parse(runs("other", "other", "/data="+tc.neighbor))
+				n.run(n.others[0])
+			}
+			found := n.check(tc.history, runs("app", "app", "/data=host:new"))
+			if got := n.outcome(found); !strings.HasPrefix(got, tc.want) || (len(found.Writers) > 0) != tc.wantsStop {
+				t.Errorf("got %q with the writers %v, want %q", got, found.Writers, tc.want)
+			}
+		})
+	}
+}
+
+// A FIFO stands for the device of a claim, whose files only the record of a copy vouches for.
+func TestClaimOnADevice(t *testing.T) {
+	n := newDataNode(t, runs("app", "app", "/data=host:old"))
+	n.shell("mkfifo disk")
+	after := runs("app", "app", "/data=claim:new") + claimDoc("new", "storageClassName: static") + staticVolume("pv", "disk")
+	for isDone, want := range map[bool]string{false: "held", true: "applied"} {
+		moves := datastate.Moves{{From: poddata.HostPath(n.host + "/old"), To: poddata.Claim("default", "new"), Done: isDone}}
+		if got := n.outcome(n.check(History{Moves: moves}, after)); !strings.HasPrefix(got, want) {
+			t.Errorf("with the copy done: %t, got %q", isDone, got)
+		}
 	}
 }

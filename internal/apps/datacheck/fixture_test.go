@@ -134,6 +134,12 @@ func (n *dataNode) parse(text string) []manifest.Document {
 
 var parse, settings = apptest.Parse, apptest.Settings
 
+// run lets the API have a workload, whose pods may then write.
+func (n *dataNode) run(d manifest.Document) {
+	n.t.Helper()
+	testkit.Must(n.t, n.checker.Cluster.Client.(*fake.Clientset).Tracker().Add(d.Object))
+}
+
 // shell runs a script in /HOST.
 func (n *dataNode) shell(script string) {
 	n.t.Helper()

@@ -8,84 +8,79 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
-	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // A MovePlan says what "holdfast start --move-data" would copy for an edit.
 type MovePlan struct {
 	Moves []control.Move
+	// Writers are the workloads of other applications that may write one of the volumes. The command stops them too.
+	Writers []manifest.Key
+	// ImageData are the sources of Moves that a stop would erase.
+	ImageData []ImageData
 	// Err is why the command cannot copy the data, or nil.
 	Err error
 
-	// writers are the workloads of other applications that may write one of the volumes.
-	writers []string
-	// occupied and outdated are the destinations that have files. Only the latter may be replaced.
-	occupied, outdated []string
+	// unstoppable are the Jobs and static pods that may write one of the volumes.
+	unstoppable []manifest.Key
 }
 
 // errNoCopy is matched by a [MovePlan.Err] that no copy by hand would solve either.
 var errNoCopy = errors.New("correct the edit")
 
-// planMoves plans a copy for each of some losses, and for each of the edit's other switches.
-func (s *volumeView) planMoves(ctx context.Context, e change, losses []loss, switched []move) (p MovePlan) {
-	all := slices.Clone(losses)
-	for _, m := range switched {
-		if l, ok := m.continued(); ok && !e.mayCopy(l) {
-			all = append(all, l)
-		}
-	}
-	// No hold waits for these copies, so they must be done before the last one that releases the edit.
-	all = append(s.readOnlyLosses(ctx, e, all), all...)
-
-	writers := sets.New[string]()
-	for _, l := range all {
-		if err := s.checkMovable(ctx, e, l, all); err != nil && !errors.Is(p.Err, errNoCopy) {
-			p.Err = err
-		}
-		isPlanned := slices.ContainsFunc(p.Moves, func(m control.Move) bool { return m.To == l.target() })
-		if isPlanned || slices.ContainsFunc(all, l.isPartOf) || l.target() == "" {
-			continue
-		}
-
-		m := s.moveOf(ctx, e, l)
-		p.Moves = append(p.Moves, m)
-		writers.Insert(s.otherWriters(e, l)...)
-		switch {
-		case m.Done, s.inspect(ctx, m.To).isEmpty():
-		case m.Replace:
-			p.outdated = append(p.outdated, string(m.To))
-		case s.dirs.Resolve(m.To).Contains(s.dirs.Resolve(m.From)): // which may be all that it contains
-		case s.isInUse(e, m.To, m.From):
-			p.Err = cmp.Or(p.Err, fmt.Errorf("another workload uses the files in %s, so they must stay", m.To))
-		default:
-			p.occupied = append(p.occupied, string(m.To))
-		}
-	}
-	p.writers = sets.List(writers)
-	return p
+// A foreignError says that a new place has files which only --overwrite replaces.
+type foreignError struct {
+	source, target poddata.Location
+	names          []string
 }
 
-// readOnlyLosses returns the read-only files that the edit replaces with an empty volume, which none of the planned
-// copies fills.
-func (s *volumeView) readOnlyLosses(ctx context.Context, e change, planned []loss) (losses []loss) {
-	for _, m := range allMovesBetween(containersOf(e.Before...), containersOf(e.After...)) {
-		l, ok := m.continued()
-		if !ok || m.isWritten() || e.mayCopy(l) || slices.ContainsFunc(planned, func(other loss) bool { return other.target().Overlaps(l.target()) }) {
+func (e *foreignError) Error() string {
+	return fmt.Sprintf("%s has files that are not from %s, such as %s: to put all of its files into the trash, add --overwrite", e.target, e.source, quote(e.names))
+}
+
+// planMoves plans a copy for each finding that holds the edit, or would hold it after one more write.
+func (s *volumeView) planMoves(ctx context.Context, e change, findings []finding) (p MovePlan) {
+	all := filter(findings, func(f finding) bool { return f.outcome == held || (f.outcome == copied && f.target() != "") })
+	var errForeign error
+	for _, f := range all {
+		if err := s.checkMovable(ctx, f, all); err != nil && !errors.Is(p.Err, errNoCopy) {
+			p.Err = err
+		}
+		isPlanned := slices.ContainsFunc(p.Moves, func(m control.Move) bool { return m.To == f.target() })
+		if isPlanned || slices.ContainsFunc(all, f.isPartOf) || f.target() == "" {
 			continue
 		}
-		old := s.inspect(ctx, l.source())
-		if (old == filledDir || old == nonDir) && (s.inspect(ctx, l.target()).isEmpty() || e.Moves.Has(l.target())) {
-			losses = append(losses, l)
+
+		m := s.moveOf(e, f)
+		p.Moves = append(p.Moves, m)
+		p.ImageData = append(p.ImageData, filter(e.ImageData, func(d ImageData) bool { return poddata.HostPath(d.Dir) == m.From })...)
+		if m.Done {
+			continue
+		}
+
+		others := slices.Concat(s.writersAmong(e, e.Neighbors, m.From), s.writersAmong(e, e.Neighbors, m.To))
+		p.Writers = append(p.Writers, others...)
+		p.unstoppable = append(p.unstoppable, filter(slices.Concat(others, f.ownWriters), func(key manifest.Key) bool {
+			return rollout.IsJob(key) || rollout.IsStaticPod(key)
+		})...)
+		switch {
+		case f.next.isEmpty():
+		case len(f.foreign) > 0 && s.isInUse(e, m.To, m.From):
+			p.Err = cmp.Or(p.Err, fmt.Errorf("another workload uses the files in %s, so they must stay", m.To))
+		case len(f.foreign) > 0 && !e.Overwrite:
+			errForeign = &foreignError{source: m.From, target: m.To, names: f.foreign}
 		}
 	}
-	return losses
+	p.Err = cmp.Or(p.Err, errForeign)
+	return p
 }
 
 // Check returns an error unless the command may stop the application and copy its data now.
@@ -95,48 +90,54 @@ func (p MovePlan) Check() error {
 		return p.Err
 	case len(p.Moves) == 0:
 		return errors.New("its edit moves no data")
-	case len(p.writers) > 0:
-		return fmt.Errorf("%s can write the same data: stop that first", strings.Join(p.writers, " and "))
+	case len(p.unstoppable) > 0:
+		return fmt.Errorf("%s can write the same data: stop that first, or wait for its end", p.unstoppable[0])
 	default:
 		return nil
 	}
 }
 
-// checkMovable returns an error unless the command can copy the data of one of all losses.
-func (s *volumeView) checkMovable(ctx context.Context, e change, l loss, all []loss) error {
-	hasRival := slices.ContainsFunc(all, func(other loss) bool { return other.target() == l.target() && other.source() != l.source() })
+// checkMovable returns an error unless the command can copy the data of one of all findings.
+func (s *volumeView) checkMovable(ctx context.Context, f finding, all []finding) error {
+	hasRival := slices.ContainsFunc(all, func(other finding) bool { return other.target() == f.target() && other.source() != f.source() })
 	switch {
-	case l.target() == "":
-		return fmt.Errorf("container %s gets no lasting volume at %s: %w", l.to.id.name, l.path, errNoCopy)
-	case s.isVacated(ctx, e, l):
-		return fmt.Errorf("%s no longer has the data: %w", l.source(), errNoCopy)
-	case l.isAmbiguous, hasRival:
-		return fmt.Errorf("the node cannot tell which new volume is meant for %s", l.source())
-	case l.from.mountAt(l.path).PerPod, l.to.mountAt(l.path).PerPod:
-		return fmt.Errorf("each pod has its own directory at %s", l.path)
+	case f.target() == "":
+		return fmt.Errorf("container %s gets no lasting volume at %s: %w", f.subject().id.name, f.path, errNoCopy)
+	case f.isVacated && (f.old.isEmpty() || len(f.foreign) > 0):
+		return fmt.Errorf("%s no longer has the data: %w", f.source(), errNoCopy)
+	case len(f.successors) > 1, hasRival:
+		return fmt.Errorf("the node cannot tell which new volume is meant for %s", f.source())
+	case !f.hasSameLayout():
+		return fmt.Errorf("each pod has its own directory at %s", f.path)
+	case f.old == unknown:
+		return fmt.Errorf("the node cannot read %s", f.source())
+	case f.next == unknown:
+		return fmt.Errorf("the node cannot read %s", f.target())
+	case f.old == singleFile, f.next == singleFile:
+		return fmt.Errorf("%s is not a directory", f.path)
+	case f.err != nil:
+		return fmt.Errorf("the node cannot compare the files: %w", f.err)
 	}
 
-	for _, volume := range []poddata.Location{l.source(), l.target()} {
-		_, _, isClaim := volume.Claim()
-		switch found := s.inspect(ctx, volume); {
-		case found == unknown:
-			return fmt.Errorf("the node cannot read %s", volume)
-		case found == nonDir && !isClaim: // A claim may be a filesystem on a device.
-			return fmt.Errorf("%s is not a directory", volume)
+	if dir, isOnHost := s.real(ctx, f.source()).HostPath(); isOnHost {
+		// Without the table, the command finds such a mount itself.
+		mounts, _ := mounttable.Read(func(m *mountinfo.Info) (skip, stop bool) { return !fspath.Below(m.Mountpoint, dir), false })
+		if len(mounts) > 0 {
+			return fmt.Errorf("%s is another mount inside %s", mounts[0].Mountpoint, f.source())
 		}
 	}
 	return nil
 }
 
-// isPartOf reports whether the copy for another loss includes the copy for l.
-func (l loss) isPartOf(outer loss) bool {
-	inner, isInside := strings.CutPrefix(string(l.source()), string(outer.source())+"/")
-	return isInside && outer.target().Join(inner) == l.target()
+// isPartOf reports whether the copy for another finding includes the copy for f.
+func (f finding) isPartOf(outer finding) bool {
+	inner, isInside := strings.CutPrefix(string(f.source()), string(outer.source())+"/")
+	return isInside && outer.target().Join(inner) == f.target()
 }
 
-func (s *volumeView) moveOf(ctx context.Context, e change, l loss) control.Move {
-	m := control.Move{From: l.source(), To: l.target(), Done: s.isCopied(ctx, e, l)}
-	m.Replace = s.hasOutdatedCopy(ctx, e, l) && !s.isInUse(e, m.To, m.From)
+func (s *volumeView) moveOf(e change, f finding) control.Move {
+	m := control.Move{From: f.source(), To: f.target(), Done: f.outcome == copied && len(f.ownWriters) == 0}
+	m.Replace = e.Overwrite || (f.isComparable() && !f.next.isEmpty() && len(f.foreign) == 0)
 
 	name, _, isClaim := m.To.Claim()
 	if !isClaim || s.isBound(m.To) {
@@ -150,6 +151,10 @@ func (s *volumeView) moveOf(ctx context.Context, e change, l loss) control.Move 
 	return m
 }
 
+func claimKey(name types.NamespacedName) manifest.Key {
+	return manifest.Key{Kind: "PersistentVolumeClaim", Namespace: name.Namespace, Name: name.Name}
+}
+
 // newClaimIn describes a claim as some documents define it, or returns nil.
 func newClaimIn(docs []manifest.Document, name types.NamespacedName) *control.NewClaim {
 	claim := claimsIn(docs)[name]
@@ -157,25 +162,10 @@ func newClaimIn(docs []manifest.Document, name types.NamespacedName) *control.Ne
 		return nil
 	}
 	// A document brings its metadata when it is applied, and could not remove what another client has set.
-	key := manifest.Key{Kind: "PersistentVolumeClaim", Namespace: name.Namespace, Name: name.Name}
-	if _, isDocument := rollout.Find(docs, key); isDocument {
+	if _, isDocument := rollout.Find(docs, claimKey(name)); isDocument {
 		return &control.NewClaim{Spec: claim.Spec}
 	}
 	return &control.NewClaim{Labels: claim.Labels, Annotations: claim.Annotations, Spec: claim.Spec}
-}
-
-// otherWriters names the workloads that may write either volume of a loss although the application is stopped.
-func (s *volumeView) otherWriters(e change, l loss) (names []string) {
-	writesEither := func(m poddata.Mount) bool {
-		return m.WritesData() && (s.dirs.Overlap(m.Location, l.source()) || s.dirs.Overlap(m.Location, l.target()))
-	}
-	for _, d := range e.Neighbors {
-		mayRun := d.Key.Kind == "Pod" || e.snapshot.MayWrite(d.Key)
-		if mayRun && slices.ContainsFunc(rollout.MountsOf(d), writesEither) {
-			names = append(names, d.Key.String())
-		}
-	}
-	return names
 }
 
 // isInUse reports whether a workload mounts a volume or a part of it before the edit, even if it is stopped. The part
@@ -186,61 +176,4 @@ func (s *volumeView) isInUse(e change, volume, except poddata.Location) bool {
 		mounted := s.dirs.Resolve(m.Location)
 		return m.Location != "" && volume.Contains(mounted) && (!volume.Contains(except) || !except.Contains(mounted))
 	})
-}
-
-// MoveCommand returns the command that copies an application's data for its edit.
-func MoveCommand(application string) shellword.Line {
-	return shellword.Command("holdfast start", application).Flag("--move-data")
-}
-
-// remedy continues the remedy of a loss with the way to move the data, if there is one.
-func (p MovePlan) remedy(application string) shellword.Remedy {
-	var stopFirst shellword.Remedy
-	if len(p.writers) > 0 {
-		stopFirst = shellword.Remedyf("first stop %s, which can write it too, and ", strings.Join(p.writers, " and "))
-	}
-	byHand := shellword.Remedyf("between %q and %q", shellword.Command("holdfast stop", application), shellword.Command("holdfast start", application))
-	switch {
-	case errors.Is(p.Err, errNoCopy):
-		return ""
-	case p.Err != nil:
-		return shellword.Remedyf("; or %scopy all of the data yourself %s, because %s", stopFirst, byHand, p.Err.Error())
-	}
-
-	remedy := shellword.Remedyf("; or, to move the data, %s", stopFirst)
-	if len(p.occupied) > 0 {
-		return remedy + shellword.Remedyf("take the present files out of %s and run %q, or finish your own copy %s",
-			strings.Join(p.occupied, " and "), MoveCommand(application), byHand)
-	}
-	remedy += shellword.Remedyf("run %q", MoveCommand(application))
-	if len(p.outdated) > 0 {
-		remedy += shellword.Remedyf(", which puts the outdated copy in %s into the trash", strings.Join(p.outdated, " and "))
-	}
-	return remedy
-}
-
-// editRemedy begins the remedy of every loss. An undo does not help if the data has left its old volume.
-func (r Result) editRemedy() shellword.Remedy {
-	if r.Vacated {
-		return "correct the edit so that it names the data's new location"
-	}
-	return "undo or correct the edit"
-}
-
-// WithoutCopy returns Problems without their commands, for an edit that other problems hold too. A stop would
-// cost downtime for a copy that releases nothing, and the workload might be unable to start again.
-func (r Result) WithoutCopy() []manifest.Problem {
-	losses := slices.Clone(r.Problems)
-	for i := range losses {
-		losses[i].Hint = r.editRemedy()
-		if !r.Vacated {
-			losses[i].Hint += "; to move the data, first solve the edit's other problems, and do not stop the application until then"
-		}
-	}
-	return losses
-}
-
-// WithoutDataRemedy is the last alternative of a remedy: the command with which the owner gives data up.
-func WithoutDataRemedy(application string) shellword.Remedy {
-	return shellword.Remedyf("or, to start without the data, run %q", shellword.Command("holdfast start", application).Flag("--without-data"))
 }

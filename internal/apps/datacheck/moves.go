@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -18,8 +19,6 @@ type container struct {
 	doc    manifest.Document
 	image  string
 	isInit bool
-	// argv is the command with its arguments.
-	argv   []string
 	mounts []poddata.Mount
 }
 
@@ -37,7 +36,6 @@ func containersOf(docs ...manifest.Document) []container {
 			for i, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 				containers = append(containers, container{
 					id: containerID{d.Key, replica, c.Name}, doc: d, image: c.Image, isInit: i < len(spec.InitContainers),
-					argv:   slices.Concat(c.Command, c.Args),
 					mounts: filter(mounts, func(m poddata.Mount) bool { return m.Container.Name == c.Name }),
 				})
 			}
@@ -70,6 +68,14 @@ func (c container) dataAt(name string) poddata.Location {
 	return m.Location.Join(strings.TrimPrefix(name, m.Path))
 }
 
+// placeOf is dataAt, except that it returns the whole volume for a subPathExpr.
+func (c container) placeOf(name string) poddata.Location {
+	if m := c.mountAt(name); m.PerPod {
+		return m.Location
+	}
+	return c.dataAt(name)
+}
+
 // mountsPartOf reports whether the container has some of the data at any path.
 func (c container) mountsPartOf(data poddata.Location) bool {
 	return slices.ContainsFunc(c.mounts, func(m poddata.Mount) bool { return m.Location != "" && m.Location.Overlaps(data) })
@@ -79,19 +85,28 @@ func (c container) hasSameImage(other container) bool {
 	return poddata.Repository(c.image) == poddata.Repository(other.image)
 }
 
-// hasSameTask reports whether two init containers, or two versions of a Job, run the same command on the same paths.
-func (c container) hasSameTask(other container) bool {
-	hasSameRole := (c.isInit && other.isInit) || c.id == other.id
-	hasSamePaths := slices.EqualFunc(c.mounts, other.mounts, func(a, b poddata.Mount) bool { return a.Path == b.Path })
-	return hasSameRole && hasSamePaths && c.hasSameImage(other) && slices.Equal(c.argv, other.argv)
-}
+// successorsAmong returns the containers that continue c after an edit: its namesake, or else those of the added
+// containers that most likely are c under another name. An image that has moved to another container counts first.
+func (c container) successorsAmong(after, added []container) []container {
+	namesakes := filter(after, func(other container) bool { return other.id == c.id })
+	if slices.ContainsFunc(namesakes, c.hasSameImage) {
+		return namesakes
+	}
 
-// renamedTo returns those among the added containers that most likely continue to run c's image.
-func (c container) renamedTo(added []container) []container {
-	candidates := filter(added, func(other container) bool {
+	peers := filter(added, func(other container) bool {
 		hasSameRole := other.isInit == c.isInit && rollout.IsLongRunning(other.id.workload) == rollout.IsLongRunning(c.id.workload)
-		return hasSameRole && other.id.replica == c.id.replica && other.hasSameImage(c)
+		return hasSameRole && other.id.replica == c.id.replica
 	})
+	candidates := filter(peers, c.hasSameImage)
+	if len(candidates) == 0 && len(namesakes) > 0 {
+		return namesakes
+	}
+	if len(candidates) == 0 {
+		candidates = filter(peers, func(other container) bool {
+			return slices.ContainsFunc(c.mounts, func(m poddata.Mount) bool { return m.WritesData() && other.mountAt(m.Path).Path == m.Path })
+		})
+	}
+
 	for _, isLikelier := range []func(container) bool{
 		func(other container) bool {
 			return slices.ContainsFunc(c.mounts, func(m poddata.Mount) bool { return m.WritesData() && other.dataAt(m.Path) == m.Location })
@@ -110,52 +125,70 @@ func (c container) renamedTo(added []container) []container {
 type move struct {
 	from container
 	path string
-	// isInner is set if the path was not a mount point, and the edit mounts another volume over it.
+	// isInner is set if the path was not a mount point.
 	isInner bool
-	// to has the successor. It is empty if the edit removes the container, and has several if a rename is ambiguous.
-	to []container
-	arrival
-}
-
-// continued returns the possible loss of a move after which exactly one container runs, with another volume.
-func (m move) continued() (_ loss, ok bool) {
-	if len(m.to) != 1 || isScaledToZero(m.to[0].doc) {
-		return loss{}, false
-	}
-	l := loss{from: m.from, to: m.to[0], path: m.path}
-	return l, l.target() != ""
+	// inImage is set for [ImageData], which from has as a further mount.
+	inImage bool
+	// successors is empty if the edit removes the container, and has several entries if a rename is ambiguous.
+	successors []container
 }
 
 func (m move) isWritten() bool { return m.from.mountAt(m.path).WritesData() }
 
 func (m move) data() poddata.Location { return m.from.dataAt(m.path) }
 
-// movesBetween returns the moves of the data that containers could write.
-func movesBetween(before, after []container) []move {
-	return filter(allMovesBetween(before, after), move.isWritten)
+// moves returns the moves of the edit.
+func (e change) moves() []move {
+	before, after := e.lastStarted(), containersOf(e.After...)
+	moves := movesBetween(before, after)
+	for _, data := range e.ImageData {
+		// The edit of a ConfigMap also replaces the pods of other applications.
+		d, isOwn := rollout.Find(e.Before, data.Workload)
+		if !isOwn {
+			d, _ = rollout.Find(e.Others, data.Workload)
+		}
+		for _, c := range filter(containersOf(d), func(c container) bool { return c.id == containerID{data.Workload, 0, data.Container} }) {
+			m := move{from: c, path: data.Path, inImage: true, successors: []container{c}}
+			if isOwn {
+				m.successors = c.successorsAmong(after, addedTo(before, after))
+			}
+			m.from.mounts = append(slices.Clip(c.mounts), poddata.Mount{Container: &v1.Container{}, Path: data.Path, Location: poddata.HostPath(data.Dir), Writable: true})
+			moves = append(moves, m)
+		}
+	}
+	return moves
 }
 
-// allMovesBetween returns the moves of an edit, also of read-only data. It compares claims by name, although two may
-// have the same directory. A Job runs once, so it has no data to lose.
-func allMovesBetween(before, after []container) []move {
-	byID := map[containerID][]container{}
-	for _, c := range after {
-		byID[c.id] = []container{c}
+// lastStarted returns the containers of Before. A workload without replicas has the data with which it last ran,
+// because a move in between is checked only at its next start.
+func (e change) lastStarted() []container {
+	containers := containersOf(e.Before...)
+	for _, c := range containers {
+		for i, m := range c.mounts {
+			at := slices.IndexFunc(e.LeftBehind, func(l LeftBehind) bool { return l.Unchecked && l.Workload == c.id.workload && l.Path == m.Path })
+			if at >= 0 && isScaledToZero(c.doc) && c.id.replica == 0 {
+				c.mounts[i].Location = e.LeftBehind[at].Data
+			}
+		}
 	}
+	return containers
+}
+
+func addedTo(before, after []container) []container {
 	existed := sets.New[containerID]()
 	for _, c := range before {
 		existed.Insert(c.id)
 	}
-	added := filter(after, func(c container) bool { return !existed.Has(c.id) })
+	return filter(after, func(c container) bool { return !existed.Has(c.id) })
+}
 
+// movesBetween compares claims by name, although two may have the same directory. A Job runs once, so it has no data
+// to lose.
+func movesBetween(before, after []container) []move {
+	added := addedTo(before, after)
 	var moves []move
 	for _, c := range before {
-		successors := byID[c.id]
-		if !slices.ContainsFunc(successors, c.hasSameImage) {
-			if renamed := c.renamedTo(added); len(renamed) > 0 {
-				successors = renamed
-			}
-		}
+		successors := c.successorsAmong(after, added)
 		isScaledDown := c.id.replica > 0 && len(successors) == 0
 		if !rollout.IsJob(c.id.workload) && !isScaledDown {
 			moves = append(moves, c.movesTo(successors)...)
@@ -167,52 +200,25 @@ func allMovesBetween(before, after []container) []move {
 func (c container) movesTo(successors []container) []move {
 	var moves []move
 	for _, m := range c.mounts {
-		moves = append(moves, move{from: c, path: m.Path, to: successors})
+		moves = append(moves, move{from: c, path: m.Path, successors: successors})
 	}
 	for _, successor := range successors {
 		for _, m := range successor.mounts {
-			if outer := c.mountAt(m.Path); m.Writable && outer.Writable && outer.Path != m.Path && successor.dataAt(outer.Path) == outer.Location {
-				moves = append(moves, move{from: c, path: m.Path, isInner: true, to: successors})
+			if outer := c.mountAt(m.Path); isDataVolume(m) && outer.Path != m.Path && !outer.PerPod {
+				moves = append(moves, move{from: c, path: m.Path, isInner: true, successors: successors})
 			}
 		}
 	}
-	hasSameName := func(a, b poddata.Location) bool { return a == b }
-	return filter(moves, func(m move) bool { return m.data() != "" && !m.isVoid(hasSameName) })
+	return filter(moves, func(m move) bool {
+		return m.data() != "" && !slices.ContainsFunc(successors, func(to container) bool { return to.dataAt(m.path) == m.data() })
+	})
 }
 
-// isVoid reports whether a successor has the same data at the same path after all.
-func (m move) isVoid(isSame func(a, b poddata.Location) bool) bool {
-	return slices.ContainsFunc(m.to, func(to container) bool { return isSame(to.dataAt(m.path), m.data()) })
-}
-
-// Targets returns the volumes that an edit puts at the paths where containers had other data.
-func Targets(e rollout.Edit) []poddata.Location {
-	var targets []poddata.Location
-	for _, m := range movesBetween(containersOf(e.Before...), containersOf(e.After...)) {
-		for _, to := range m.to {
-			if target := to.dataAt(m.path); target != "" {
-				targets = append(targets, target)
-			}
-		}
-	}
-	return targets
-}
-
-// A Switch gives an image other data at the same path. No container had To before, and none has From afterwards.
-type Switch struct{ From, To poddata.Location }
-
-// Switches returns the switches of an edit.
-func Switches(e rollout.Edit) []Switch {
-	var switches []Switch
-	for _, m := range movesBetween(containersOf(e.Before...), containersOf(e.After...)) {
-		for _, to := range m.to {
-			s := Switch{From: m.data(), To: to.dataAt(m.path)}
-			if s.To != "" && to.hasSameImage(m.from) && !isMounted(e.Before, s.To) && !isMounted(e.After, s.From) {
-				switches = append(switches, s)
-			}
-		}
-	}
-	return switches
+// SwitchesData reports whether an edit gives a container other data at a path at which it could write.
+func SwitchesData(e rollout.Edit) bool {
+	return slices.ContainsFunc(movesBetween(containersOf(e.Before...), containersOf(e.After...)), func(m move) bool {
+		return m.isWritten() && slices.ContainsFunc(m.successors, func(to container) bool { return to.dataAt(m.path) != "" })
+	})
 }
 
 func isMounted(docs []manifest.Document, data poddata.Location) bool {
@@ -230,7 +236,12 @@ func RenamesData(e rollout.Edit) bool {
 		}
 		return programs
 	}
-	return programsOf(e.Before).Equal(programsOf(e.After)) && len(Switches(e)) > 0
+	isSwitch := func(m move) bool {
+		return m.isWritten() && !isMounted(e.After, m.data()) && slices.ContainsFunc(m.successors, func(to container) bool {
+			return to.dataAt(m.path) != "" && to.hasSameImage(m.from) && !isMounted(e.Before, to.dataAt(m.path))
+		})
+	}
+	return programsOf(e.Before).Equal(programsOf(e.After)) && slices.ContainsFunc(movesBetween(containersOf(e.Before...), containersOf(e.After...)), isSwitch)
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

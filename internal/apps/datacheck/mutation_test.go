@@ -47,7 +47,7 @@ spec:
       - {name: nfs, nfs: {server: nas, path: /export}}
 `
 
-// TestEveryVolumeField changes or removes each field of a workload in turn. The data must still be at its path, or
+// TestEveryVolumeField changes or removes each field of a workload in turn. The data must still be mounted, or
 // the edit is held, or a warning names the data.
 func TestEveryVolumeField(t *testing.T) {
 	parser := apikinds.NewParser()
@@ -77,7 +77,8 @@ func TestEveryVolumeField(t *testing.T) {
 			had, has := sourcesByPath(n.applied[0]), sourcesByPath(parsed.Documents[0])
 			for at, source := range had {
 				isNamed := strings.Contains(outcome, strings.ReplaceAll(source, n.host, "/HOST")+" at "+at)
-				if has[at] != source && verdict != "held" && !isNamed {
+				isMounted := slices.ContainsFunc(slices.Collect(maps.Values(has)), func(other string) bool { return strings.HasPrefix(source+"/", other+"/") })
+				if !isMounted && verdict != "held" && !isNamed {
 					t.Errorf("%s, %s: %s is gone from %s, and the outcome is %q", image, change, source, at, outcome)
 				}
 			}

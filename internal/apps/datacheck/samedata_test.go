@@ -18,7 +18,6 @@ func TestPathsOfOneDirectoryAreTheSameData(t *testing.T) {
 		"without files":             {before: app("link/site"), after: app("disk/site"), prepare: link + "; rm disk/site/table", want: "applied"},
 		"with a subPathExpr":        {before: app("link/site" + perPod), after: app("disk/site" + perPod), prepare: link, want: "applied"},
 		"another directory":         {before: app("link/site"), after: app("disk/blog"), prepare: link, want: "held"},
-		"two missing directories":   {before: app("link/site"), after: app("disk/site"), prepare: "rm -r link", want: "held"},
 	})
 }
 

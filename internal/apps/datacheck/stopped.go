@@ -50,7 +50,10 @@ func (s Stop) DataOf(ctx context.Context, workloads ...manifest.Document) datast
 			found := s.volumes.inspect(ctx, m.Location)
 			hasData := !found.isEmpty() || (found == absent && s.Before.HasReadyPod(d.Key))
 			if hasData && !s.volumes.checker.isInMemory(ctx, m.Location) {
-				data[m.Location] = s.volumes.contentsOf(ctx, m.Location)
+				data[m.Location] = 0
+				if found == filledDir {
+					data[m.Location] = s.volumes.countEntries(ctx, m.Location)
+				}
 			}
 		}
 	}
@@ -67,7 +70,6 @@ func (c *Checker) Gone(ctx context.Context, table datastate.Table) ([]datastate.
 	if err != nil {
 		return nil, err
 	}
-	volumes.hadVisible = table.Visible()
 
 	var gone []datastate.Gone
 	for _, l := range data {

@@ -63,31 +63,6 @@ func TestTypoAfterTheFilesWereMoved(t *testing.T) {
 	}
 }
 
-func TestDotfilesThatAMoveLeaves(t *testing.T) {
-	onOld, onNew := runs("app", "app", "/data=host:old", "/home=host:home"), runs("app", "app", "/data=host:new", "/home=host:home")
-	n := newDataNode(t, onOld)
-	n.shell("touch old/.gitkeep; mv home/table home/.profile")
-	h := History{Table: datastate.Table{}.Stop(StopWithoutAPI().DataOf(t.Context(), n.applied...))}
-	n.shell("mkdir new; mv old/* new")
-
-	gone, err := n.checker.Gone(t.Context(), h.Table)
-	if want := []datastate.Gone{{Data: poddata.HostPath(n.host + "/old"), Erased: true}}; err != nil || !cmp.Equal(gone, want) {
-		t.Errorf("got the gone data %v (%v), want %v", gone, err, want)
-	}
-	if !n.check(h, strings.Replace(onNew, "/new", "/nwe", 1)).Vacated {
-		t.Error("after a typo, the old revision may start on the dotfiles")
-	}
-
-	left, err := n.checker.Review(t.Context(), n.check(h, onNew).LeftBehind)
-	if err != nil || len(left) != 1 || left[0].Quiet {
-		t.Errorf("got %+v (%v), want a warning of the dotfiles", left, err)
-	}
-	n.applied = n.parse(onNew)
-	if got := n.outcome(n.check(History{Restores: true, LeftBehind: left}, onOld)); !strings.HasPrefix(got, "held") {
-		t.Errorf("the undo: got %q, want it held", got)
-	}
-}
-
 // 0.10.0 recorded the standard paths, which "holdfast down" removes itself.
 func TestOnlyDataCanBeGone(t *testing.T) {
 	n := newDataNode(t, runs("app", "app", "/data=host:old"))

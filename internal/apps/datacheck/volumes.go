@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,32 +22,32 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/fscall"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
 // dirTimeout bounds the read of a host directory. An edit may be what moves an application off a dead mount.
 const dirTimeout = 15 * time.Second
 
-// lostAndFound is the directory that a new filesystem has.
-const lostAndFound = "lost+found"
-
 // contents is what the node can see at a location.
 type contents int
 
 const (
-	// unknown is a network volume, a claim with a data source, or a directory that cannot be read.
+	// unknown is a network volume, a raw device, a claim with a data source, or a directory that cannot be read.
 	unknown contents = iota
 	// absent is a path that does not exist, or a claim that is yet to get a new volume.
 	absent
 	emptyDir
 	filledDir
-	// nonDir is a file or a device.
-	nonDir
+	singleFile
+	// device is a claim's filesystem on a device, which is mounted only for its pods.
+	device
 )
 
 func (c contents) isEmpty() bool { return c == absent || c == emptyDir }
@@ -59,8 +60,6 @@ type volumeView struct {
 	dirs         poddata.Directories
 	// liveVolumes are the names of the PersistentVolumes in the API.
 	liveVolumes sets.Set[string]
-	// hadVisible are the locations that count as empty if they have only dotfiles.
-	hadVisible []poddata.Location
 }
 
 func (c *Checker) readVolumes(ctx context.Context, docs []manifest.Document) (*volumeView, error) {
@@ -199,31 +198,71 @@ func (c *Checker) isSameFile(ctx context.Context, a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-func (s *volumeView) inspect(ctx context.Context, l poddata.Location) contents {
-	if dir, ok := s.dirs.Resolve(l).HostPath(); ok {
-		found := s.checker.inspectDir(ctx, dir)
-		if found == filledDir && slices.Contains(s.hadVisible, l) && s.hasOnlyDotfiles(ctx, l) {
-			return emptyDir
+// real returns where the files of a location are, without symlinks if their filesystem responds.
+func (s *volumeView) real(ctx context.Context, l poddata.Location) poddata.Location {
+	l = s.dirs.Resolve(l)
+	if name, isOnHost := l.HostPath(); isOnHost {
+		if resolved, err := fscall.Do(ctx, &s.checker.dirReads, name, dirTimeout, func() (string, error) { return fspath.Real(name), nil }); err == nil {
+			return poddata.HostPath(resolved)
 		}
-		return found
 	}
-	name, _, _ := l.Claim()
-	if claim := s.claims[name]; claim != nil && startsEmpty(claim.ObjectMeta, claim.Spec) {
-		return absent
-	}
-	return unknown
+	return l
 }
 
-// inspectMount is inspect for the volume of any mount. Each pod gets a new emptyDir or ephemeral volume.
-func (s *volumeView) inspectMount(ctx context.Context, m poddata.Mount) contents {
-	switch ephemeral := m.Volume.Ephemeral; {
-	case m.Volume.EmptyDir != nil:
-		return emptyDir
-	case ephemeral != nil && startsEmpty(ephemeral.VolumeClaimTemplate.ObjectMeta, ephemeral.VolumeClaimTemplate.Spec):
-		return emptyDir
-	default:
-		return s.inspect(ctx, m.Location)
+// relative returns the path of a location inside another, if it is there.
+func (s *volumeView) relative(ctx context.Context, inner, outer poddata.Location) (string, bool) {
+	inner, outer = s.real(ctx, inner), s.real(ctx, outer)
+	if outer == "" || !outer.Contains(inner) {
+		return "", false
 	}
+	return strings.TrimPrefix(string(inner[len(outer):]), "/"), true
+}
+
+func (s *volumeView) inspect(ctx context.Context, l poddata.Location) contents {
+	name, _, _ := l.Claim()
+	claim := s.claims[name]
+	dir, isOnHost := s.dirs.Resolve(l).HostPath()
+	switch {
+	case !isOnHost && claim != nil && startsEmpty(claim.ObjectMeta, claim.Spec):
+		return absent
+	case !isOnHost:
+		return unknown
+	}
+
+	found := s.checker.inspectDir(ctx, dir)
+	if found == device && (claim == nil || ptr.Deref(claim.Spec.VolumeMode, "") == v1.PersistentVolumeBlock) {
+		return unknown
+	}
+	return found
+}
+
+// withIdleReplicas returns an edit in which the StatefulSets have the replicas again that were scaled away. Their
+// claims still have data, which the next scaling up would use.
+func (s *volumeView) withIdleReplicas(e rollout.Edit) rollout.Edit {
+	hasClaim := func(d manifest.Document, replica int32) bool {
+		set, ok := d.Object.(*appsv1.StatefulSet)
+		return ok && slices.ContainsFunc(set.Spec.VolumeClaimTemplates, func(template v1.PersistentVolumeClaim) bool {
+			return s.live[types.NamespacedName{Namespace: d.Key.Namespace, Name: template.Name + "-" + poddata.ReplicaName(set, replica)}] != nil
+		})
+	}
+	var replicas int32
+	for slices.ContainsFunc(e.Before, func(d manifest.Document) bool { return hasClaim(d, replicas) }) {
+		replicas++
+	}
+
+	scale := func(docs []manifest.Document) []manifest.Document {
+		docs = slices.Clone(docs)
+		for i, d := range docs {
+			if set, ok := d.Object.(*appsv1.StatefulSet); ok && !isScaledToZero(d) && rollout.ReplicasOf(d) < replicas {
+				set = set.DeepCopy()
+				set.Spec.Replicas = &replicas
+				docs[i].Object = set
+			}
+		}
+		return docs
+	}
+	e.Before, e.After = scale(e.Before), scale(e.After)
+	return e
 }
 
 func startsEmpty(meta metav1.ObjectMeta, spec v1.PersistentVolumeClaimSpec) bool {
@@ -245,26 +284,56 @@ func (c *Checker) inspectDir(ctx context.Context, name string) contents {
 	return found
 }
 
-// readDir counts a directory as empty if it has only the names of [isNeverData].
+// countEntries returns the number of entries at the top of a location, up to maxEntries. It is maxEntries if that is unknown.
+func (s *volumeView) countEntries(ctx context.Context, l poddata.Location) int {
+	const maxEntries = 1000 // A pod chooses the size of its directories.
+	dir, isOnHost := s.dirs.Resolve(l).HostPath()
+	if !isOnHost {
+		return maxEntries
+	}
+	names, err := fscall.Do(ctx, &s.checker.dirReads, dir, dirTimeout, func() ([]string, error) { return readNames(dir, maxEntries) })
+	if err != nil {
+		return maxEntries
+	}
+	return len(names)
+}
+
 func readDir(name string) contents {
-	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
-	switch {
+	const namesPerRead = 8
+	switch names, err := readNames(name, namesPerRead); {
 	case errors.Is(err, fs.ErrNotExist):
 		return absent
 	case errors.Is(err, unix.ENOTDIR):
-		return nonDir
+		if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() {
+			return singleFile
+		}
+		return device
 	case err != nil:
 		return unknown
-	}
-	defer dir.Close()
-
-	const namesPerRead = 8
-	switch names, err := dir.Readdirnames(namesPerRead); {
-	case err != nil && !errors.Is(err, io.EOF):
-		return unknown
-	case len(names) < namesPerRead && len(filter(names, isNeverData)) == len(names):
+	case len(names) == 0:
 		return emptyDir
 	default:
 		return filledDir
 	}
+}
+
+// readNames returns those among the first n names in a directory that may be data.
+func readNames(name string, n int) ([]string, error) {
+	dir, err := os.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+
+	names, err := dir.Readdirnames(n)
+	if errors.Is(err, io.EOF) {
+		return nil, nil
+	}
+	return slices.DeleteFunc(names, isNeverData), err
+}
+
+// isNeverData reports whether a name at the top of a volume is the filesystem's or the node's. The node's are the
+// trash, and what an interrupted copy has written.
+func isNeverData(name string) bool {
+	return name == "lost+found" || strings.HasPrefix(name, ".holdfast-")
 }

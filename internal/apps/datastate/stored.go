@@ -1,24 +1,17 @@
 package datastate
 
 import (
-	"k8s.io/apimachinery/pkg/util/sets"
-
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
-// Stored is the form of a [Table] in an application's record. Earlier releases have written these lists, and read
-// them again if an upgrade fails.
+// Stored is the form of a [Table] in an application's record. The last release reads these lists if an upgrade fails.
 type Stored struct {
-	// Stopped has the locations that are Stopped or Missed. Missed and Visible are parts of it.
-	Stopped   []poddata.Location `json:"stoppedData,omitempty"`
-	Missed    []poddata.Location `json:"missedData,omitempty"`
-	Visible   []poddata.Location `json:"visibleData,omitempty"`
-	MovedAway []poddata.Location `json:"movedAway,omitempty"`
-	Awaited   []poddata.Location `json:"awaitedStores,omitempty"`
-	Copies    []poddata.Location `json:"copiedData,omitempty"`
-	Emptied   []StoredWarning    `json:"emptiedData,omitempty"`
-	// Names has [Contents.Names] for the locations of Stopped. 0.10.0 and earlier releases ignore the key.
-	Names map[poddata.Location]Names `json:"stoppedNames,omitempty"`
+	// Stopped has the locations that are Stopped or Missed. Missed is a part of it.
+	Stopped []poddata.Location `json:"stoppedData,omitempty"`
+	Missed  []poddata.Location `json:"missedData,omitempty"`
+	Emptied []StoredWarning    `json:"emptiedData,omitempty"`
+	// Entries has [Entry.Entries] for the locations of Stopped.
+	Entries map[poddata.Location]int `json:"stoppedEntries,omitempty"`
 }
 
 // A StoredWarning is the mark Emptied of one location.
@@ -29,12 +22,10 @@ type StoredWarning struct {
 
 // Stored returns the table as sorted lists.
 func (t Table) Stored() Stored {
-	s := Stored{Stopped: t.Watched(), Missed: t.in(Missed), Visible: t.Visible(), MovedAway: t.in(MovedAway), Awaited: t.Awaited()}
-	s.Copies = t.copies()
-	s.Names = map[poddata.Location]Names{}
+	s := Stored{Stopped: t.Watched(), Missed: t.in(Missed), Entries: map[poddata.Location]int{}}
 	for l, e := range t {
-		if e.Contents.Names != "" {
-			s.Names[l] = e.Contents.Names
+		if e.Entries > 0 {
+			s.Entries[l] = e.Entries
 		}
 	}
 	for _, l := range t.Emptied() {
@@ -43,12 +34,11 @@ func (t Table) Stored() Stored {
 	return s
 }
 
-// Table is the inverse of [Table.Stored]. It omits the outdated entries that 0.10.0 left in its lists and ignored: those
-// of Missed and Visible that are not in Stopped, and those of MovedAway that are, because they are mounted again.
+// Table is the inverse of [Table.Stored]. It omits the entries of Missed that are not in Stopped, which 0.10.0 left there.
 func (s Stored) Table() Table {
-	found, visible := Found{}, sets.New(s.Visible...)
+	found := Found{}
 	for _, l := range s.Stopped {
-		found[l] = Contents{Visible: visible.Has(l), Names: s.Names[l]}
+		found[l] = s.Entries[l]
 	}
 
 	var emptied []poddata.Location
@@ -58,6 +48,6 @@ func (s Stored) Table() Table {
 		warnings[w.Data] = w.Warning
 	}
 
-	t := Table(nil).Stop(found).after(miss{}, s.Missed).after(moveAway{}, s.MovedAway).Await(s.Awaited).NoteCopies(s.Copies...)
+	t := Table(nil).Stop(found).after(miss{}, s.Missed)
 	return t.update(emptied, func(l poddata.Location) event { return warn{warnings[l]} })
 }

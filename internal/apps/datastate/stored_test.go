@@ -30,7 +30,7 @@ func someLocations(random *rand.Rand) (locations []poddata.Location) {
 // TestTableSurvivesStorage stores the table after each event of random histories.
 func TestTableSurvivesStorage(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
-	events := []event{stop{}, stop{Contents{Visible: true, Names: NamesOf([]string{"a b", "c"})}}, miss{}, release{}, moveAway{}, settle{}, await{}, arrive{}, warn{}, warn{someWarning()}}
+	events := []event{stop{}, stop{2}, miss{}, release{}, warn{}, warn{someWarning()}}
 
 	var table Table
 	for range propertyRuns {
@@ -55,7 +55,7 @@ func TestListsSurviveTheTable(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 	for range propertyRuns {
 		some := func() []poddata.Location { return someLocations(random) }
-		lists := Stored{Stopped: some(), Missed: some(), Visible: some(), MovedAway: some(), Awaited: some()}
+		lists := Stored{Stopped: some(), Missed: some()}
 		for _, l := range some() {
 			lists.Emptied = append(lists.Emptied, StoredWarning{Warning: someWarning(), Data: l})
 		}
@@ -65,8 +65,6 @@ func TestListsSurviveTheTable(t *testing.T) {
 		isStopped := func(l poddata.Location) bool { return slices.Contains(lists.Stopped, l) }
 		isOutdated := func(l poddata.Location) bool { return !isStopped(l) }
 		want.Missed = slices.DeleteFunc(slices.Clone(lists.Missed), isOutdated)
-		want.Visible = slices.DeleteFunc(slices.Clone(lists.Visible), isOutdated)
-		want.MovedAway = slices.DeleteFunc(slices.Clone(lists.MovedAway), isStopped)
 		if diff := cmp.Diff(lists.Table().Stored(), want, cmpopts.EquateEmpty()); diff != "" {
 			t.Fatalf("the lists %+v (-got +want):\n%s", lists, diff)
 		}

@@ -15,8 +15,8 @@ import (
 // that run in the background can share it.
 type Table map[poddata.Location]Entry
 
-// Found has the locations at which a stop has found data.
-type Found map[poddata.Location]Contents
+// Found has the locations at which a stop has found data, each with its [Entry.Entries].
+type Found map[poddata.Location]int
 
 // Stop returns the table after some workloads have stopped.
 func (t Table) Stop(found Found) Table {
@@ -31,53 +31,10 @@ func (t Table) ReleaseIf(matches func(poddata.Location) bool) Table {
 	return t.after(release{}, t.where(func(l poddata.Location, e Entry) bool { return e.IsWatched() && matches(l) }))
 }
 
-// Activate returns the table once a revision with the given objects is active. movedAway are the locations out of
-// which the owner has moved the files for that revision.
-func (t Table) Activate(objects []manifest.Document, movedAway ...poddata.Location) Table {
+// Activate returns the table once a revision with the given objects is active.
+func (t Table) Activate(objects []manifest.Document) Table {
 	mounted := mountedBy(objects...)
-	return t.ReleaseIf(func(l poddata.Location) bool { return !mounted.Has(l) }).after(moveAway{}, movedAway)
-}
-
-// Settle returns the table once no rollback can undo the earlier edits.
-func (t Table) Settle() Table { return t.after(settle{}, t.in(MovedAway)) }
-
-// MovedFrom returns a location of the last good revision whose files the owner has moved away, or "".
-func (t Table) MovedFrom(good, active []manifest.Document) poddata.Location {
-	left := mountedBy(good...).Difference(mountedBy(active...))
-	for _, l := range t.in(MovedAway) {
-		if left.Has(l) {
-			return l
-		}
-	}
-	return ""
-}
-
-// Await returns the table in which some more locations are awaited.
-func (t Table) Await(locations []poddata.Location) Table { return t.after(await{}, locations) }
-
-// NoteCopies returns the table in which some more locations have the mark HasCopy.
-func (t Table) NoteCopies(locations ...poddata.Location) Table { return t.after(copied{}, locations) }
-
-// Use returns the table once a revision with the given objects is good. Its locations have data that no other has.
-func (t Table) Use(objects []manifest.Document) Table {
-	copies := t.copies()
-	if len(copies) == 0 {
-		return t
-	}
-	return t.after(use{}, mountedBy(objects...).Intersection(sets.New(copies...)).UnsortedList())
-}
-
-// Arrive returns the table once the objects that the files define are applied, which ends the moves to their
-// locations. The other locations stay awaited: after a rollback or an undo the owner may make the same move again, and
-// the copy from the first attempt is then outdated. So does the old copy after a move to its parent or subdirectory.
-func (t Table) Arrive(objects []manifest.Document) Table {
-	awaited := t.Awaited()
-	if len(awaited) == 0 {
-		return t
-	}
-	mounted := mountedBy(objects...)
-	arrived := poddata.Directories{}.Shared(awaited, mounted.UnsortedList())
-	return t.after(arrive{}, slices.DeleteFunc(arrived, func(l poddata.Location) bool { return t[l].HasCopy && !mounted.Has(l) }))
+	return t.ReleaseIf(func(l poddata.Location) bool { return !mounted.Has(l) })
 }
 
 // EndWarnings returns the table without the warnings that match.
@@ -93,23 +50,9 @@ func (t Table) Watched() []poddata.Location {
 // IsWatching reports whether a start must check the data of any location.
 func (t Table) IsWatching() bool { return len(t.Watched()) > 0 }
 
-// Visible returns the sorted locations that have [Contents.Visible].
-func (t Table) Visible() []poddata.Location {
-	return t.where(func(_ poddata.Location, e Entry) bool { return e.Contents.Visible })
-}
-
-// Awaited returns the sorted locations that have the mark Awaited.
-func (t Table) Awaited() []poddata.Location {
-	return t.where(func(_ poddata.Location, e Entry) bool { return e.Awaited })
-}
-
 // Emptied returns the sorted locations that have the mark Emptied.
 func (t Table) Emptied() []poddata.Location {
 	return t.where(func(_ poddata.Location, e Entry) bool { return e.WasEmptied() })
-}
-
-func (t Table) copies() []poddata.Location {
-	return t.where(func(_ poddata.Location, e Entry) bool { return e.HasCopy })
 }
 
 func (t Table) in(state State) []poddata.Location {

@@ -38,8 +38,8 @@ type Agent interface {
 	LocalImage(ctx context.Context, ref string) (*runtimeapi.Image, error)
 	// ImageVolumes returns the VOLUME directories of an image, or none if the node does not have the image.
 	ImageVolumes(ctx context.Context, image string) ([]string, error)
-	// HiddenData returns a pod's [health.VolumeHidden] problem, or nil.
-	HiddenData(ctx context.Context, pod *v1.Pod) *health.Problem
+	// ImageData returns the data in the VOLUMEs of a pod's containers, without its workload.
+	ImageData(ctx context.Context, pod *v1.Pod) []datacheck.ImageData
 }
 
 // NoAgent is the [Agent] of any other process. The checks that need its facts pass, so the caller must report
@@ -48,7 +48,7 @@ type NoAgent struct{}
 
 // Omitted names the checks that pass only because they have no facts.
 func (NoAgent) Omitted() []string {
-	return []string{"free space in the API's database", "the users and VOLUME directories of images", "data in hidden volumes"}
+	return []string{"free space in the API's database", "the users and VOLUME directories of images", "data in those directories"}
 }
 
 // Shortage returns nil.
@@ -60,8 +60,8 @@ func (NoAgent) LocalImage(context.Context, string) (*runtimeapi.Image, error) { 
 // ImageVolumes returns none.
 func (NoAgent) ImageVolumes(context.Context, string) ([]string, error) { return nil, nil }
 
-// HiddenData returns nil.
-func (NoAgent) HiddenData(context.Context, *v1.Pod) *health.Problem { return nil }
+// ImageData returns none.
+func (NoAgent) ImageData(context.Context, *v1.Pod) []datacheck.ImageData { return nil }
 
 // A Checker checks changes against one node. It is safe for concurrent use.
 type Checker struct {

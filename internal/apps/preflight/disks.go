@@ -35,7 +35,7 @@ func (r *run) checkDisks(ctx context.Context) error {
 		d := effect.Document
 		isKnown := slices.ContainsFunc(docs, func(other manifest.Document) bool { return other.Key == d.Key })
 		// A rollback goes ahead unless it stops a serving pod, because it may need no new pod.
-		if !isKnown && !r.History.Restores && effect.StartsPods() && r.snapshot.WouldRun(d) {
+		if !isKnown && !r.Restores && effect.StartsPods() && r.snapshot.WouldRun(d) {
 			docs = append(docs, d)
 		}
 	}

@@ -57,7 +57,7 @@ func TestCheckDisks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := edit(t, tc.before, tc.after)
-			r.History.Restores = tc.restores
+			r.Restores = tc.restores
 			n := servingNode(r.Before...)
 			bound := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data"}}
 			bound.Spec.VolumeName = "away"

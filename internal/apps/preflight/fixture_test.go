@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -42,13 +43,28 @@ type testNode struct {
 // A testAgent has the facts that a test sets.
 type testAgent struct {
 	NoAgent
-	shortage, hiddenData *health.Problem
-	image                *runtimeapi.Image
+	shortage *health.Problem
+	// imageData, if not "", is the directory of the VOLUME /volume of each container.
+	imageData string
+	image     *runtimeapi.Image
 }
 
 func (a *testAgent) Shortage() *health.Problem { return a.shortage }
 
-func (a *testAgent) HiddenData(context.Context, *v1.Pod) *health.Problem { return a.hiddenData }
+func (a *testAgent) ImageData(_ context.Context, pod *v1.Pod) []datacheck.ImageData {
+	if a.imageData == "" {
+		return nil
+	}
+	return []datacheck.ImageData{{Container: pod.Spec.Containers[0].Name, Path: "/volume", Dir: a.imageData}}
+}
+
+// filledDir returns a directory with a file.
+func filledDir(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	testkit.WriteFile(t, dir+"/table", "precious")
+	return dir
+}
 
 func (a *testAgent) LocalImage(context.Context, string) (*runtimeapi.Image, error) {
 	return a.image, nil

@@ -34,6 +34,8 @@ type Request struct {
 	First bool
 	// Preview is set by "holdfast diff", which also wants [Findings.Warnings].
 	Preview bool
+	// Restores is set for a rollback, or for an edit that returns to a good revision, as "git revert" does.
+	Restores bool
 	// Works is set if the applied revision is good, or is on trial after a good revision. Its workloads then count as
 	// serving even without a ready pod. Otherwise a reboot or a stop would release an edit that cannot start.
 	Works bool
@@ -146,7 +148,6 @@ func stages() [][]check {
 			{run: (*run).checkObjects},
 			{run: (*run).checkNode},
 			{run: (*run).checkReferences},
-			{run: (*run).checkHiddenData},
 		},
 		// This stage finds run.interrupted.
 		{{run: (*run).checkReplacements}},
@@ -168,11 +169,11 @@ func stages() [][]check {
 func (c *Checker) Check(ctx context.Context, request Request) (_ Findings, err error) {
 	r := &run{Checker: c, Request: request}
 	r.RestartOnChange = c.RestartsOnChange()
-	r.found.Data = datacheck.Result{LeftBehind: r.History.LeftBehind, Awaited: r.History.Awaited}
+	r.found.Data = datacheck.Result{LeftBehind: r.History.LeftBehind}
 	if rollout.SkipsPreflight(r.Sources) {
 		// Nothing holds such an edit, not even an error, but it may leave data behind.
 		_ = r.checkData(ctx)
-		r.found.Data.Problems = nil
+		r.found.Data.Problems, r.found.Data.Writers = nil, nil
 		return r.found, nil
 	}
 
@@ -214,7 +215,11 @@ func (c *Checker) readSnapshot(ctx context.Context) (*rollout.Snapshot, error) {
 
 // checkData holds an edit that would start a program without its data.
 func (r *run) checkData(ctx context.Context) error {
-	result, err := r.Data.Check(ctx, r.Edit, r.History)
+	history := r.History
+	if r.snapshot != nil {
+		history.ImageData = slices.Concat(history.ImageData, r.imageData(ctx))
+	}
+	result, err := r.Data.Check(ctx, r.Edit, history)
 	if err == nil {
 		r.found.Data = result
 	}

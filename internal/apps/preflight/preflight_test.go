@@ -12,7 +12,6 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -28,25 +27,26 @@ func TestOrderOfChecks(t *testing.T) {
 		return strings.Replace(recreated("db", cpu, pod), "resources:", strings.TrimPrefix(container+", resources:", ", "), 1)
 	}
 	cases := map[string]struct {
-		after    string
-		isHidden bool
+		after        string
+		hasImageData bool
 		// want has a part of each problem's message, and what else has happened.
 		want []string
 	}{
-		"a cause is reported once":  {after: db("3", usesGreeting, ""), isHidden: true, want: []string{"a pod requests 3", "does not exist", "would erase"}},
+		"a cause is reported once":  {after: db("3", usesGreeting, ""), hasImageData: true, want: []string{"a pod requests 3", "does not exist", "would lose its files"}},
 		"a held edit pulls nothing": {after: db("1", mount, missingPath), want: []string{"/nonexistent does not exist"}},
 		"the pulled image counts":   {after: db("1", usedPort, nonRoot), want: []string{"pulled", "runAsNonRoot"}},
 		"only a port is in the way": {after: db("1", usedPort, ""), want: []string{"pulled", "httpd", "waits for a port"}},
 	}
 
+	imageData := filledDir(t)
 	outcomes := func(stages [][]check) map[string][]string {
 		all := map[string][]string{}
 		for name, tc := range cases {
 			r := edit(t, db("500m", "", ""), tc.after)
 			n := servingNode(r.Before...)
 			n.stages = stages
-			if tc.isHidden {
-				n.agent.hiddenData = &health.Problem{}
+			if tc.hasImageData {
+				n.agent.imageData = imageData
 			}
 			r.Pull = func(context.Context, Findings) error {
 				n.agent.image = &runtimeapi.Image{}

@@ -154,7 +154,7 @@ func (r *run) replacements() []*replacement {
 			if r.servingPods(d.Key) > 0 {
 				removedServing = append(removedServing, d)
 			}
-		case len(r.stayingPods(d.Key)) > 0 && !r.History.Restores: // a rollback keeps no removed object
+		case len(r.stayingPods(d.Key)) > 0 && !r.Restores: // a rollback keeps no removed object
 			staying = append(staying, d)
 		}
 	}

@@ -48,7 +48,7 @@ func (r *run) stayingPods(key manifest.Key) []*v1.Pod {
 		return pod.Spec.NodeName == "" || !kubeworkload.IsActive(pod)
 	})
 	isRollingOut := slices.ContainsFunc(bound, func(pod *v1.Pod) bool { return !slices.Contains(current, pod) })
-	countsStarting := r.isMeantToServe(key) && !r.History.Restores && !isRollingOut
+	countsStarting := r.isMeantToServe(key) && !r.Restores && !isRollingOut
 	return slices.DeleteFunc(bound, func(pod *v1.Pod) bool {
 		isReady := rollout.CountReady([]*v1.Pod{pod}) > 0
 		return !isReady && (!countsStarting || isFailing(pod))

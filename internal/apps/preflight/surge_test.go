@@ -90,7 +90,7 @@ func TestCheckSurgesWithoutReadyPod(t *testing.T) {
 		"a crash loop":      {state: backoff, last: ended("Error")},
 		"between crashes":   {state: running, last: ended("Error")},
 		"a failed revision": {prepare: func(_ *testNode, r *Request) { r.Works = false }},
-		"a rollback":        {prepare: func(_ *testNode, r *Request) { r.History.Restores = true }},
+		"a rollback":        {prepare: func(_ *testNode, r *Request) { r.Restores = true }},
 		"after a stop":      {prepare: func(n *testNode, _ *Request) { n.pods = nil }},
 		"the pod has ended": {prepare: func(n *testNode, _ *Request) { n.pods[0].Status.Phase = v1.PodFailed }},
 		"the pod is unbound": {prepare: func(n *testNode, r *Request) {

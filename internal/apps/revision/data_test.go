@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// TestDataKeys reads the keys for data as 0.10.0 writes them, and writes them as that release reads them.
+// TestDataKeys reads the keys for data as 0.10.0 writes them, and writes those that are still in use as that release reads them.
 func TestDataKeys(t *testing.T) {
 	const keys = `"stoppedData": ["claim default/db", "hostPath /srv/missed"], "stoppedBoot": "boot",
 		"visibleData": ["hostPath /srv/missed"], "missedData": ["hostPath /srv/missed"],
@@ -32,9 +32,8 @@ func TestDataKeys(t *testing.T) {
 	warning := datastate.Warning{Workload: workload, Since: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)}
 	want := datastate.Table{
 		poddata.Claim("default", "db"):  {State: datastate.Stopped},
-		poddata.HostPath("/srv/missed"): {State: datastate.Missed, Contents: datastate.Contents{Visible: true}},
-		poddata.HostPath("/srv/old"):    {State: datastate.MovedAway, Awaited: true, Emptied: warning},
-		poddata.HostPath("/srv/new"):    {Awaited: true},
+		poddata.HostPath("/srv/missed"): {State: datastate.Missed},
+		poddata.HostPath("/srv/old"):    {Emptied: warning},
 	}
 	if diff := cmp.Diff(records["db"].Data, want); diff != "" {
 		t.Errorf("the table (-got +want):\n%s", diff)
@@ -42,9 +41,9 @@ func TestDataKeys(t *testing.T) {
 
 	// These are the types with which 0.10.0 reads the keys.
 	type earlierRecord struct {
-		StoppedData, VisibleData, MissedData, MovedAway, AwaitedStores []poddata.Location
-		StoppedBoot                                                    string
-		EmptiedData                                                    []datacheck.LeftBehind
+		StoppedData, MissedData []poddata.Location
+		StoppedBoot             string
+		EmptiedData             []datacheck.LeftBehind
 	}
 	var before, after struct{ Applications map[string]earlierRecord }
 	written, err := store.Encode(records)
@@ -53,5 +52,15 @@ func TestDataKeys(t *testing.T) {
 	testkit.Must(t, json.Unmarshal(written, &after))
 	if diff := cmp.Diff(after, before); diff != "" {
 		t.Errorf("what 0.10.0 reads after a save (-got +want):\n%s", diff)
+	}
+}
+
+func TestRecordedCopyCausesNoWarning(t *testing.T) {
+	const file = `{"version": 1, "masked": true, "applications": {"db": {"phase": "Good", "history": [{}],
+		"active": {"leftBehind": [{"data": "hostPath /srv/copied", "moved": true, "quiet": true}, {"data": "hostPath /srv/left"}]}}}}`
+	records, err := new(Store).Decode([]byte(file), manifest.New())
+	testkit.Must(t, err)
+	if diff := cmp.Diff(records["db"].Active.LeftBehind, []datacheck.LeftBehind{{Data: poddata.HostPath("/srv/left")}}); diff != "" {
+		t.Errorf("the data that is left behind (-got +want):\n%s", diff)
 	}
 }

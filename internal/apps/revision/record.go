@@ -40,6 +40,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -119,16 +120,17 @@ type Record struct {
 
 	// Data has the state of the application's claims and directories. The [Store] saves it as [datastate.Stored].
 	Data datastate.Table `json:"-"`
-	// StoppedAt is when the owner last stopped the application, or the first of its workloads.
-	StoppedAt time.Time `json:"stoppedAt,omitzero"`
 	// StoppedBoot is the host's boot ID at the last stop. After a reboot, the directories in /tmp and /var/tmp no longer count.
 	StoppedBoot string `json:"stoppedBoot,omitempty"`
 	// DownWorkloads are the workloads that may have had data at "holdfast down". They still exist in the API, unlike
 	// after a stop, so the kubelet holds their pods until that data has been checked.
 	DownWorkloads []manifest.Key `json:"downWorkloads,omitempty"`
-	// Moves and StartedByOwner are as in [datacheck.History]. Both end when a workload may run again.
-	Moves          datastate.Moves `json:"moves,omitempty"`
-	StartedByOwner bool            `json:"startedByOwner,omitempty"`
+	// Moves is as in [datacheck.History]. It ends when a workload may run again.
+	Moves datastate.Moves `json:"moves,omitempty"`
+	// StoppedForMove are the other applications that "holdfast start --move-data" has stopped. They start with this one.
+	StoppedForMove []string `json:"stoppedForMove,omitempty"`
+	// ImageData is the data that this command has taken out of VOLUMEs. The active revision must not start without it.
+	ImageData []datacheck.ImageData `json:"imageData,omitempty"`
 
 	// The fields below concern images.
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/datastate"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/keyring"
@@ -110,6 +111,7 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
 		}
 		r.Data = stored.Table()
+		r.Active.LeftBehind = slices.DeleteFunc(r.Active.LeftBehind, func(l datacheck.LeftBehind) bool { return l.Moved })
 		records[name] = r
 	}
 	s.saved = saved

@@ -1,9 +1,12 @@
 package rollout
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -19,6 +22,8 @@ const (
 	WaitAnnotation = "holdfast.dev/wait"
 	// RetryAnnotation has no meaning, so a change of its value is an edit that changes nothing else.
 	RetryAnnotation = "holdfast.dev/retry"
+	// WithoutDataAnnotation is "holdfast start --without-data" for the edit that gives it a new value.
+	WithoutDataAnnotation = "holdfast.dev/without-data"
 	// DeadlineAnnotation sets the progress deadline of a workload, as a duration.
 	DeadlineAnnotation = "holdfast.dev/progress-deadline"
 	// RestartAnnotation is "true" on a workload whose pods are replaced when a ConfigMap or Secret
@@ -60,6 +65,18 @@ func Waits(docs []manifest.Document) bool { return !anyAnnotated(docs, WaitAnnot
 // RestartsOnChange reports whether a document is a workload with [RestartAnnotation].
 func RestartsOnChange(d manifest.Document) bool {
 	return IsLongRunning(d.Key) && d.Meta().GetAnnotations()[RestartAnnotation] == "true"
+}
+
+// HasNewValue reports whether one of some documents gives an annotation a value that none of the earlier documents
+// has. Those need not be parsed.
+func HasNewValue(annotation string, docs, earlier []manifest.Document) bool {
+	return slices.ContainsFunc(docs, func(d manifest.Document) bool {
+		value := d.Meta().GetAnnotations()[annotation]
+		return value != "" && !slices.ContainsFunc(earlier, func(old manifest.Document) bool {
+			var obj metav1.PartialObjectMetadata
+			return json.Unmarshal(old.Written, &obj) == nil && obj.Annotations[annotation] == value
+		})
+	})
 }
 
 func anyAnnotated(docs []manifest.Document, name, value string) bool {

@@ -6,16 +6,13 @@ import (
 	"slices"
 	"time"
 
-	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
-	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostport"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
@@ -35,8 +32,6 @@ type Trial struct {
 	RemovedServices []health.Object `json:"removedServices,omitempty"`
 	// Ran says what has run that may have changed data. It is never cleared.
 	Ran string `json:"ran,omitempty"`
-	// HasServedData is set once a new pod that writes data has been serving. It is never cleared.
-	HasServedData bool `json:"servedData,omitempty"`
 	// Seamless is set while the edits have cost no downtime, and put no data at risk.
 	Seamless bool `json:"seamless,omitempty"`
 	// Healthy is set while all workloads are ready, no new container has crashed, and the trial has no [Trial.Waits].
@@ -160,7 +155,6 @@ func begin(e Edit, previous *Trial, storage string, s *Snapshot) *Trial {
 	if previous != nil {
 		// A rollback undoes both edits, so whatever the first did to data still counts.
 		t.Ran = previous.Ran
-		t.HasServedData = previous.HasServedData
 		t.Crashed = previous.Crashed
 		for _, m := range previous.Members {
 			t.Members = append(t.Members, new(*m))
@@ -279,26 +273,10 @@ func (t *Trial) noteStarts(s *Snapshot) {
 		if m.hasNewRun(w, s.now) {
 			t.Ran = cmp.Or(t.Ran, risk)
 		}
-		t.HasServedData = t.HasServedData || m.servesData(w, s.now)
 		if len(m.Images) == 0 && w.generation != m.Generation && w.desired > 0 && !w.awaitsOwner() && !s.symptomOf(w).cannotStart() {
 			t.imminent = risk
 		}
 	}
-}
-
-// servingTime is how long a ready pod must have run before it counts as serving. A container without a readiness probe
-// is also ready while it crashes at its start.
-const servingTime = 5 * time.Second
-
-// servesData reports whether a new pod that writes data is serving.
-func (m *Member) servesData(w *workload, now time.Time) bool {
-	isYoung := func(c v1.ContainerStatus) bool {
-		return c.State.Running == nil || now.Sub(c.State.Running.StartedAt.Time) < servingTime
-	}
-	return slices.ContainsFunc(w.current, func(pod *v1.Pod) bool {
-		isServing := podutil.IsPodReady(pod) && !slices.ContainsFunc(pod.Status.ContainerStatuses, isYoung)
-		return isServing && !slices.Contains(m.Pods, pod.UID) && slices.ContainsFunc(poddata.Mounts(pod.Namespace, &pod.Spec), poddata.Mount.WritesData)
-	})
 }
 
 // hasNewRun reports whether a container has started with the new template or configuration.

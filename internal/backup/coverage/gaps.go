@@ -28,6 +28,8 @@ const (
 	Disk GapKind = "disk"
 	// NFS is an export that a pod mounts without a claim.
 	NFS GapKind = "nfs"
+	// Image is a VOLUME of an image, at which no volume is mounted.
+	Image GapKind = "image"
 )
 
 // A Gap is a path that a backup omits, although the operator has not excluded it. The backup is incomplete.
@@ -40,7 +42,7 @@ type Gap struct {
 
 // Omission describes the gap for the index of a backup.
 func (g Gap) Omission() claimdata.Omission {
-	if g.Kind == NFS {
+	if g.Kind == NFS || g.Kind == Image {
 		return claimdata.Omission{Path: g.Path, Reason: g.Reason, Missing: true}
 	}
 	return claimdata.Omission{Claim: g.Path, Reason: g.Reason, Missing: true}
@@ -108,7 +110,7 @@ func (n Node) gaps(targets []Target) (gaps []Gap, needless []string) {
 			Hint: n.Usage.userOf(v).exclusionHint(),
 		})
 	}
-	return gaps, needless
+	return append(gaps, n.Usage.InImages...), needless
 }
 
 // DiskGaps returns the gaps among the mounts that a backup has found inside its targets.

@@ -28,6 +28,8 @@ type HostUsage struct {
 	Writable []string
 	// Ignored are the annotated volumes that backups do not act on.
 	Ignored []IgnoredVolume
+	// InImages has the data that containers have written to the VOLUMEs of their images.
+	InImages []Gap
 	// IsRestricted indicates that some namespace does not admit all pods.
 	IsRestricted bool
 }

@@ -1,6 +1,6 @@
 // Package datamove copies the volumes that the pending edit of an application moves, for "holdfast start --move-data".
 //
-// The agent says what to copy, and records each finished copy. The files pass through package claimdata, in the
+// The agent says what to copy, and compares the result. The files pass through package claimdata, in the
 // command's process. After a crash of either, the application stays stopped, its old volumes are unchanged, and the
 // next run copies only the volumes that are not finished.
 package datamove
@@ -37,10 +37,10 @@ type run struct {
 
 // Run stops an application of a running node, and copies its data. It first checks all that can be checked while the
 // application runs. The caller then starts the application.
-func Run(ctx context.Context, in *instance.Instance, application string, progress claimdata.Progress) error {
+func Run(ctx context.Context, in *instance.Instance, application string, overwrite bool, progress claimdata.Progress) error {
 	agent := control.NewClient(in.ControlSocket())
 	progress.Step("checking the edit of " + application + ", and pulling its images")
-	moves, err := agent.PlanMove(ctx, application)
+	plan, err := agent.PlanMove(ctx, application, overwrite)
 	if err != nil {
 		return err
 	}
@@ -48,16 +48,19 @@ func Run(ctx context.Context, in *instance.Instance, application string, progres
 	return nodeaccess.With(in, func(a nodeaccess.Access) error {
 		return a.WithClaims(ctx, progress, nil, func(session *claimdata.Session) error {
 			r := run{Access: a, application: application, agent: agent, session: session, progress: progress}
-			copies, err := r.prepare(ctx, moves)
-			if err != nil {
+			if err := r.prepare(ctx, plan.Moves); err != nil {
 				return fmt.Errorf("application %s is unchanged: %w", application, err)
 			}
 
 			progress.Step("stopping application " + application)
-			if moves, err = agent.BeginMove(ctx, application, moves); err != nil {
+			for _, other := range plan.Others {
+				progress.Step(fmt.Sprintf("stopping application %s, which can write the same data; it starts again with %s", other, application))
+			}
+			moves, err := agent.BeginMove(ctx, application)
+			if err != nil {
 				return err
 			}
-			if err := r.copyAll(ctx, moves, copies); err != nil {
+			if err := r.copyAll(ctx, moves); err != nil {
 				start := in.WithRootDir(shellword.Command("holdfast start", application))
 				return fmt.Errorf("%w\nApplication %s is stopped, and its old volumes are unchanged. To continue, run %q. To run it on those again, run %q",
 					err, application, start.Flag("--move-data"), start)
@@ -67,20 +70,30 @@ func Run(ctx context.Context, in *instance.Instance, application string, progres
 	})
 }
 
-// prepare gives the new claims their volumes, and returns a checked copy for each move.
-func (r run) prepare(ctx context.Context, moves []control.Move) ([]claimdata.Copy, error) {
+// prepare gives the new claims their volumes, and checks the copies.
+func (r run) prepare(ctx context.Context, moves []control.Move) error {
 	client, err := r.Client()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, m := range moves {
 		if claim, _, isClaim := m.To.Claim(); isClaim && m.Directory == "" {
 			if err := r.bind(ctx, client, claim, m.NewClaim); err != nil {
-				return nil, fmt.Errorf("claim %s: %w", claim, err)
+				return fmt.Errorf("claim %s: %w", claim, err)
 			}
 		}
 	}
 
+	copies, err := r.copiesOf(ctx, moves)
+	if err != nil {
+		return err
+	}
+	r.progress.Step("measuring the data")
+	return r.session.CheckCopies(ctx, copies)
+}
+
+// copiesOf returns a copy for each move.
+func (r run) copiesOf(ctx context.Context, moves []control.Move) ([]claimdata.Copy, error) {
 	objects, err := r.Objects(ctx)
 	if err != nil {
 		return nil, err
@@ -103,9 +116,7 @@ func (r run) prepare(ctx context.Context, moves []control.Move) ([]claimdata.Cop
 		}
 		copies = append(copies, claimdata.Copy{From: from, To: to, Replace: m.Replace, Done: m.Done})
 	}
-
-	r.progress.Step("measuring the data")
-	return copies, r.session.CheckCopies(ctx, copies)
+	return copies, nil
 }
 
 // bindTimeout bounds the wait for a claim that names its PersistentVolume.
@@ -152,7 +163,11 @@ func (r run) volumeAt(ctx context.Context, objects claimdata.Objects, l poddata.
 }
 
 // copyAll makes the copies that are not done, one after the other.
-func (r run) copyAll(ctx context.Context, moves []control.Move, copies []claimdata.Copy) error {
+func (r run) copyAll(ctx context.Context, moves []control.Move) error {
+	copies, err := r.copiesOf(ctx, moves)
+	if err != nil {
+		return err
+	}
 	for i, m := range moves {
 		if m.Done {
 			r.progress.Step(fmt.Sprintf("%s has already been copied to %s", m.From, m.To))
@@ -160,15 +175,13 @@ func (r run) copyAll(ctx context.Context, moves []control.Move, copies []claimda
 		}
 
 		r.progress.Step(fmt.Sprintf("copying %s to %s", m.From, m.To))
-		// The first note lets the next run replace the copy, in case the second is never sent.
-		err := r.session.Copy(ctx, copies, i, func(ctx context.Context) error { return r.agent.NoteCopy(ctx, r.application, m.To, false) })
-		if err != nil {
+		if err := r.session.Copy(ctx, copies, i); err != nil {
 			return err
 		}
 		if claim, _, isClaim := m.To.Claim(); isClaim && m.Directory == "" {
 			_ = r.AcceptContents(ctx, claim.String()) // Without the annotation, a warning with a remedy may appear.
 		}
-		if err := r.agent.NoteCopy(ctx, r.application, m.To, true); err != nil {
+		if err := r.agent.NoteCopy(ctx, r.application, m.To); err != nil {
 			return err
 		}
 	}

@@ -180,7 +180,7 @@ func (f filling) start(ctx context.Context, agent *control.Client, app control.A
 	ctx, cancel := context.WithTimeout(ctx, nodeaccess.AgentTimeout)
 	defer cancel()
 	f.Progress.Step("starting application " + app.Name)
-	start := agent.StartApplicationAfterRestore
+	start := agent.StartApplication
 	if app.State == appstatus.Paused {
 		start = agent.StartApplicationPaused
 		for _, workload := range app.StoppedWorkloads {

@@ -17,10 +17,7 @@ import (
 )
 
 func newRestart(g *global) *cobra.Command {
-	var (
-		f   upflags.Flags
-		yes bool
-	)
+	var f upflags.Flags
 	cmd := &cobra.Command{
 		Use:   "restart [APP | WORKLOAD | POD]",
 		Short: "Restart the agent, an application, a workload or a pod",
@@ -40,8 +37,7 @@ With a pod's name, it stops that pod's containers gracefully and starts them
 again, init containers first. The pod keeps its UID and its volumes. With a
 workload's name, it does that to each of its pods, without waiting for readiness.
 
-If that erases data in a VOLUME of an image, the command says so first. On a
-terminal, it then asks for confirmation.` + namesHelp,
+A restart is rejected if it would erase data in a VOLUME of an image.` + namesHelp,
 		Example: `  holdfast restart                      # after an upgrade or an edit of the configuration
   holdfast restart --config node.yaml
   holdfast restart shop
@@ -60,7 +56,7 @@ terminal, it then asks for confirmation.` + namesHelp,
 				return err
 			}
 			if len(args) > 0 {
-				return restartNamed(cmd, g, args[0], yes)
+				return restartNamed(cmd, g, args[0])
 			}
 			g.applyTo(&f, cmd)
 			return newSupervisor(cmd).Restart(cmd.Context(), &f)
@@ -68,13 +64,12 @@ terminal, it then asks for confirmation.` + namesHelp,
 	}
 	f.BindSettings(cmd.Flags())
 	cmd.Flags().BoolVarP(&f.Verbose, "verbose", "v", false, "enable debug logging")
-	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
 	addNamespaceFlag(cmd)
 	return cmd
 }
 
 // restartNamed restarts the application, workload or pod that an argument names.
-func restartNamed(cmd *cobra.Command, g *global, arg string, yes bool) error {
+func restartNamed(cmd *cobra.Command, g *global, arg string) error {
 	in, err := openRunning(cmd, g)
 	if err != nil {
 		return err
@@ -86,9 +81,6 @@ func restartNamed(cmd *cobra.Command, g *global, arg string, yes bool) error {
 	}
 	target, err := objectname.OfReport(report).Resolve(arg, scopeOf(cmd))
 	if err != nil {
-		return err
-	}
-	if err := announceErasure(cmd, report, target, yes); err != nil {
 		return err
 	}
 

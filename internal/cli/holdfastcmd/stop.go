@@ -25,7 +25,6 @@ import (
 )
 
 func newStop(g *global) *cobra.Command {
-	var yes bool
 	cmd := &cobra.Command{
 		Use:   "stop APP | WORKLOAD",
 		Short: "Stop an application or a workload, and keep its data",
@@ -37,9 +36,8 @@ A static pod, which is a Pod in a manifest, keeps running.
 With a workload's name, it removes only that workload. The others keep running,
 but the application is paused until the start, so its edits wait.
 
-If the stop erases data in a VOLUME of an image, the command says so first. On a
-terminal, it then asks for confirmation. It also warns if a workload would not
-start again.
+The stop is rejected if it would erase data in a VOLUME of an image. The command
+warns if a workload would not start again.
 
 To stop the whole node, use "holdfast down".` + namesHelp,
 		Example:           "  holdfast stop shop\n  holdfast stop shop/worker",
@@ -58,9 +56,6 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 				jobs = runningJobs(report, target)
 				warnOfFailingStart(cmd, report, target)
 				warnOfWaitingPods(cmd, report, target)
-				if err := announceErasure(cmd, report, target, yes); err != nil {
-					return err
-				}
 			}
 
 			done := announceIfSlow(cmd, "Waiting for "+args[0]+" to stop")
@@ -76,7 +71,6 @@ To stop the whole node, use "holdfast down".` + namesHelp,
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
 	addNamespaceFlag(cmd)
 	return cmd
 }
@@ -106,7 +100,7 @@ func warnOfWaitingPods(cmd *cobra.Command, r *control.Report, target objectname.
 }
 
 func newStart(g *global) *cobra.Command {
-	var moveData, withoutData bool
+	var moveData, overwrite, withoutData bool
 	cmd := &cobra.Command{
 		Use:   "start APP | WORKLOAD",
 		Short: "Start a stopped application or workload",
@@ -114,19 +108,25 @@ func newStart(g *global) *cobra.Command {
 It warns of a pod that does not fit the node, but does not wait until the pods
 are ready. Starting a workload does not end the pause of "holdfast pause".
 
-A workload does not start if its data has been moved away since the stop, and an
-edit is held if it would start a program on an empty volume. To give that data up,
-add --without-data. It applies to the present files only, and deletes nothing.
+A workload does not start if its data has been moved away since the stop. An edit
+that gives a program another volume is held until that volume has all files of the
+old one, which this command compares. To give the data up, add --without-data. It
+applies to the present files only, and deletes nothing.
 
 With --move-data, the command checks the edit and the free space, stops the
-application, copies each volume that the edit changes, and applies the edit. The
-old volumes stay as they are. If the command is interrupted, run it again.
+application and the others that write the same data, copies each volume that the
+edit changes, and starts them again. The old volumes stay as they are. A partial or
+outdated copy in a new volume goes to the trash; other files do so only with
+--overwrite. If the command is interrupted, run it again.
 
 To start the node, use "holdfast up".` + namesHelp,
 		Example:           "  holdfast start shop && holdfast wait shop\n  holdfast start shop/db\n  holdfast start shop --move-data\n  holdfast start cache --without-data",
 		Args:              applicationArgs(1),
 		ValidArgsFunction: g.completeWorkload,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if overwrite && !moveData {
+				return errors.New("--overwrite needs --move-data")
+			}
 			client, target, err := openStoppable(cmd, g, args[0])
 			if err != nil {
 				return err
@@ -139,7 +139,7 @@ To start the node, use "holdfast up".` + namesHelp,
 				}
 			}
 			if moveData {
-				if err := copyData(cmd, g, name); err != nil {
+				if err := copyData(cmd, g, name, overwrite); err != nil {
 					return err
 				}
 			}
@@ -187,14 +187,15 @@ To start the node, use "holdfast up".` + namesHelp,
 		},
 	}
 	cmd.Flags().BoolVar(&moveData, "move-data", false, "copy the data to the volumes of the pending edit, and apply that edit")
-	cmd.Flags().BoolVar(&withoutData, "without-data", false, "start, and apply the pending edit, even if a program gets an empty volume")
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "with --move-data, put other files in a new volume into the trash")
+	cmd.Flags().BoolVar(&withoutData, "without-data", false, "start, and apply the pending edit, even if a program does not get its files")
 	cmd.MarkFlagsMutuallyExclusive("move-data", "without-data")
 	addNamespaceFlag(cmd)
 	return cmd
 }
 
 // copyData stops an application, and copies the volumes that its pending edit moves.
-func copyData(cmd *cobra.Command, g *global, application string) error {
+func copyData(cmd *cobra.Command, g *global, application string, overwrite bool) error {
 	in, err := openAsRoot(cmd, g)
 	if err != nil {
 		return err
@@ -203,7 +204,7 @@ func copyData(cmd *cobra.Command, g *global, application string) error {
 	defer progress.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	return datamove.Run(ctx, in, application, progress)
+	return datamove.Run(ctx, in, application, overwrite, progress)
 }
 
 // openStoppable is openTarget for an application or one of its workloads.
@@ -395,4 +396,11 @@ func otherWorkloads(t objectname.Target) (running, stopped []string) {
 		}
 	}
 	return running, stopped
+}
+
+func workloadsOf(target objectname.Target) []health.Object {
+	if target.IsApplication() {
+		return target.Application.Workloads
+	}
+	return []health.Object{target.Workload}
 }

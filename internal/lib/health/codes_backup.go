@@ -22,9 +22,7 @@ const (
 	NoBackup Code = "NoBackup"
 	// HostPathNotBackedUp means that scheduled backups omit a path of the host until you include or exclude it, or a directory's backup annotation has no effect.
 	HostPathNotBackedUp Code = "HostPathNotBackedUp"
-	// VolumeHidden means that a VOLUME of a container's image hides a part of a claim, so the files there are erased with the container.
-	VolumeHidden Code = "VolumeHidden"
-	// DataInImageVolume means that a container writes to a VOLUME of its image at which no volume is mounted, so the files are erased with the container.
+	// DataInImageVolume means that a container writes to a VOLUME of its image at which no volume is mounted, so the files are in no backup, and are erased with the container.
 	DataInImageVolume Code = "DataInImageVolume"
 	// ClaimFrozen means that the pods of a claim have been frozen for five seconds, and respond to nothing, while a backup or an export reads the claim.
 	ClaimFrozen Code = "ClaimFrozen"

@@ -157,7 +157,6 @@ var knownCodes = []Code{
 	VolumeFillsDisk,
 	VolumeFull,
 	VolumeHeld,
-	VolumeHidden,
 	VolumeOverSize,
 	VolumeQuotaLost,
 	VolumeStale,

@@ -141,7 +141,6 @@ type Applications interface {
 	Stop(ctx context.Context, name string) error
 	Start(ctx context.Context, name string) error
 	StartWithoutData(ctx context.Context, name string) error
-	StartAfterRestore(ctx context.Context, name string) error
 	StartPaused(ctx context.Context, name string) error
 	StopWorkload(ctx context.Context, name string, workload health.Object) error
 	StartWorkload(ctx context.Context, name string, workload health.Object) error
@@ -164,8 +163,7 @@ func (c *Client) StopApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "stop", name)
 }
 
-// StartApplication undoes StopApplication, and confirms that the data which a held edit needs has been copied. It does
-// not wait for the pods.
+// StartApplication undoes StopApplication. It does not wait for the pods.
 func (c *Client) StartApplication(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start", name)
 }
@@ -174,11 +172,6 @@ func (c *Client) StartApplication(ctx context.Context, name string) error {
 // because it would start without its data. It affects no later edit.
 func (c *Client) StartApplicationWithoutData(ctx context.Context, name string) error {
 	return c.changeApplication(ctx, "start-without-data", name)
-}
-
-// StartApplicationAfterRestore is StartApplication without the confirmation of a copy.
-func (c *Client) StartApplicationAfterRestore(ctx context.Context, name string) error {
-	return c.changeApplication(ctx, "start-after-restore", name)
 }
 
 // StartApplicationPaused is StartApplication for an application that was paused before its stop. The workloads
@@ -286,17 +279,11 @@ func (s *Server) callApplications(r *http.Request) (any, error) {
 	case "start-without-data":
 		return nil, apps.StartWithoutData(ctx, name)
 	case "plan-move":
-		return apps.PlanMove(ctx, name)
+		return apps.PlanMove(ctx, name, r.FormValue("overwrite") == "true")
 	case "begin-move":
-		var moves []Move
-		if err := json.Unmarshal([]byte(r.FormValue("moves")), &moves); err != nil {
-			return nil, fmt.Errorf("parse the moves: %w", err)
-		}
-		return apps.BeginMove(ctx, name, moves)
+		return apps.BeginMove(ctx, name)
 	case "note-copy":
-		return nil, apps.NoteCopy(ctx, name, poddata.Location(r.FormValue("to")), r.FormValue("inPlace") == "true")
-	case "start-after-restore":
-		return nil, apps.StartAfterRestore(ctx, name)
+		return nil, apps.NoteCopy(ctx, name, poddata.Location(r.FormValue("to")))
 	case "start-paused":
 		return nil, apps.StartPaused(ctx, name)
 	case "stop-workload":

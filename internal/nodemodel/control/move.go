@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"net/url"
 	"strconv"
 
@@ -11,13 +10,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
 )
 
+// A MovePlan says what "holdfast start --move-data" would do.
+type MovePlan struct {
+	Moves []Move `json:"moves"`
+	// Others are the applications that can write the same data. They are stopped too, and start again with this one.
+	Others []string `json:"others,omitempty"`
+}
+
 // A Move is the copy of one volume that the pending edit of an application needs.
 type Move struct {
 	From poddata.Location `json:"from"`
 	To   poddata.Location `json:"to"`
-	// Replace is set if the files at To are known to be a copy from an earlier move. Other files are never replaced.
+	// Replace is set if the files at To may go to the trash: they are all from From, or the owner has said so.
 	Replace bool `json:"replace,omitempty"`
-	// Done is set if an interrupted command has finished this copy.
+	// Done is set if To has all files already.
 	Done bool `json:"done,omitempty"`
 
 	// NewClaim is set if To is in a claim that does not exist yet. If the edit also brings the claim's
@@ -35,30 +41,24 @@ type NewClaim struct {
 
 // mover is the part of [Applications] that moves data.
 type mover interface {
-	PlanMove(ctx context.Context, name string) ([]Move, error)
-	BeginMove(ctx context.Context, name string, moves []Move) ([]Move, error)
-	NoteCopy(ctx context.Context, name string, to poddata.Location, isInPlace bool) error
+	PlanMove(ctx context.Context, name string, overwrite bool) (MovePlan, error)
+	BeginMove(ctx context.Context, name string) ([]Move, error)
+	NoteCopy(ctx context.Context, name string, to poddata.Location) error
 }
 
 // PlanMove returns the copies that the pending edit of an application needs. It fails if anything else holds the edit.
-func (c *Client) PlanMove(ctx context.Context, name string) ([]Move, error) {
-	return callApplications[[]Move](ctx, c, "plan-move", url.Values{"name": {name}})
+// Without overwrite, it also fails if a destination has files that are not from its source.
+func (c *Client) PlanMove(ctx context.Context, name string, overwrite bool) (MovePlan, error) {
+	return callApplications[MovePlan](ctx, c, "plan-move", url.Values{"name": {name}, "overwrite": {strconv.FormatBool(overwrite)}})
 }
 
-// BeginMove records a result of PlanMove, and is otherwise StopApplication. It returns the moves without the Done of
-// those whose source may have changed since the plan.
-func (c *Client) BeginMove(ctx context.Context, name string, moves []Move) ([]Move, error) {
-	encoded, err := json.Marshal(moves)
-	if err != nil {
-		return nil, err
-	}
-	return callApplications[[]Move](ctx, c, "begin-move", url.Values{"name": {name}, "moves": {string(encoded)}})
+// BeginMove stops the applications of the last PlanMove. It returns the moves, whose sources may have new paths now.
+func (c *Client) BeginMove(ctx context.Context, name string) ([]Move, error) {
+	return callApplications[[]Move](ctx, c, "begin-move", url.Values{"name": {name}})
 }
 
-// NoteCopy records that the copy to a location has been written or, with isInPlace, has also been put in place. It fails
-// if the application has been started since BeginMove.
-func (c *Client) NoteCopy(ctx context.Context, name string, to poddata.Location, isInPlace bool) error {
-	query := url.Values{"name": {name}, "to": {string(to)}, "inPlace": {strconv.FormatBool(isInPlace)}}
-	_, err := callApplications[any](ctx, c, "note-copy", query)
+// NoteCopy records that the copy to a location is in place. It fails if the application has been started since BeginMove.
+func (c *Client) NoteCopy(ctx context.Context, name string, to poddata.Location) error {
+	_, err := callApplications[any](ctx, c, "note-copy", url.Values{"name": {name}, "to": {string(to)}})
 	return err
 }

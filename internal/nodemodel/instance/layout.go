@@ -12,8 +12,10 @@ import (
 // The entries of the root directory that several packages refer to.
 const (
 	IdentityFile      = "instance.json"
+	KeptSecrets       = "kept-secrets.json"
 	KeyFile           = "encryption.key"
 	OwnerLinks        = "state/owner-links.json"
+	RescuedVolumes    = "rescued-volumes"
 	RestoreStage      = ".restore"
 	RestoredImages    = "restored-images.tar"
 	RestoredManifests = "restored-manifests"
@@ -87,6 +89,8 @@ var layout = []entry{
 	{"snapshots", backupOmits, restoreIgnores, uninstallRetains},
 	{"volumes", backupOmits, restoreIgnores, uninstallRetains},
 	{"host-volumes", backupOmits, restoreIgnores, uninstallRetains},
+	{RescuedVolumes, backupOmits, restoreIgnores, uninstallRetains},
+	{KeptSecrets, backupOmits, restoreIgnores, uninstallRetains},
 	// A record from a backup could be outdated, and declare a used disk clean. A purge wipes no disk, so the next
 	// node still needs the records.
 	{"disk-records", backupOmits, restoreIgnores, uninstallAlwaysRetains},

@@ -50,21 +50,16 @@ func (s *Session) CheckCopies(ctx context.Context, copies []Copy) error {
 	return err
 }
 
-// Copy makes one of some copies that have passed CheckCopies. No pod may use either volume. It calls beforeSwap once the
-// files are written. If that fails, the destination stays unchanged.
-func (s *Session) Copy(ctx context.Context, copies []Copy, index int, beforeSwap func(context.Context) error) error {
+// Copy makes one of some copies that have passed CheckCopies. No pod may use either volume. If a container
+// can write the source once the files are copied, the destination stays unchanged.
+func (s *Session) Copy(ctx context.Context, copies []Copy, index int) error {
 	return s.Exclude(ctx, []string{copies[index].From.Claim}, func(ctx context.Context) error {
 		source, err := s.newCopySource(ctx, copies)
 		if err != nil {
 			return err
 		}
 		c := source.copies[index]
-		source.finish = func(ctx context.Context) error {
-			if err := s.checkUnwritten(c, false); err != nil {
-				return err
-			}
-			return beforeSwap(ctx)
-		}
+		source.current = c
 
 		plan, err := source.plan(ctx, []*locatedCopy{c}, false)
 		if err != nil {
@@ -89,7 +84,8 @@ type locatedCopy struct {
 type copySource struct {
 	session *Session
 	copies  []*locatedCopy
-	finish  func(context.Context) error
+	// current is the copy that is being made.
+	current *locatedCopy
 }
 
 func (s *Session) newCopySource(ctx context.Context, copies []Copy) (*copySource, error) {
@@ -151,7 +147,7 @@ func (c *copySource) plan(ctx context.Context, copies []*locatedCopy, ignoreOwnP
 	}
 	for i, change := range plan.Changes {
 		if change.Action == Replace && !copies[i].Replace {
-			return nil, fmt.Errorf("%s has files that no earlier move has left there: take them out, and repeat the command", Describe(change.Volume.Claim))
+			return nil, fmt.Errorf("%s already has files: to put them into the trash, add --overwrite", Describe(change.Volume.Claim))
 		}
 	}
 	if erasures := plan.Erasures(); len(erasures) > 0 {
@@ -246,4 +242,4 @@ func (c *copySource) Extract(ctx context.Context, claim, dir string, progress fu
 // Volume is called only for raw devices, which locateForCopy rejects.
 func (*copySource) Volume(context.Context, string) (Stream, error) { return nil, errors.ErrUnsupported }
 
-func (c *copySource) Finish(ctx context.Context) error { return c.finish(ctx) }
+func (c *copySource) Finish(context.Context) error { return c.session.checkUnwritten(c.current, false) }

@@ -1,8 +1,6 @@
 package claimdata
 
 import (
-	"context"
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -13,17 +11,14 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// copyAll checks some copies, and makes them. beforeSwap may be nil.
-func (n *testNode) copyAll(beforeSwap func() error, copies ...Copy) error {
+// copyAll checks some copies, and makes them.
+func (n *testNode) copyAll(copies ...Copy) error {
 	s := n.open(SessionConfig{})
 	if err := s.CheckCopies(n.t.Context(), copies); err != nil {
 		return err
 	}
-	if beforeSwap == nil {
-		beforeSwap = func() error { return nil }
-	}
 	for i := range copies {
-		if err := s.Copy(n.t.Context(), copies, i, func(context.Context) error { return beforeSwap() }); err != nil {
+		if err := s.Copy(n.t.Context(), copies, i); err != nil {
 			return err
 		}
 	}
@@ -54,7 +49,7 @@ func TestCopyBetweenKindsOfVolumes(t *testing.T) {
 
 	chain := []*Volume{n.hostDir("old", content), first, part, n.hostPath("static", "static", nil), n.hostDir("deep/new", nil)}
 	for i, to := range chain[1:] {
-		testkit.Must(t, n.copyAll(nil, Copy{From: chain[i], To: to}))
+		testkit.Must(t, n.copyAll(Copy{From: chain[i], To: to}))
 	}
 	for _, v := range chain {
 		wantFiles(t, v.Path, content)
@@ -65,19 +60,19 @@ func TestCopyBetweenKindsOfVolumes(t *testing.T) {
 func TestCopyIntoASubdirectoryAndBack(t *testing.T) {
 	n := newTestNode(t)
 	outer, inner := n.hostDir("db", files{"table": "old", "journal": "old"}), n.hostDir("db/data", nil)
-	testkit.Must(t, n.copyAll(nil, Copy{From: outer, To: inner}))
+	testkit.Must(t, n.copyAll(Copy{From: outer, To: inner}))
 	wantFiles(t, outer.Path, files{"table": "old", "journal": "old", "data/table": "old", "data/journal": "old"})
 
 	files{"table": "new"}.write(t, inner.Path)
 	testkit.Must(t, os.Remove(inner.Path+"/journal"))
-	testkit.Must(t, n.copyAll(nil, Copy{From: inner, To: outer, Replace: true}))
+	testkit.Must(t, n.copyAll(Copy{From: inner, To: outer, Replace: true}))
 	wantFiles(t, outer.Path, files{"table": "new", "data/table": "new"})
 	wantFiles(t, n.trash()[0], files{"table": "old", "journal": "old"})
 }
 
 func TestCopyToAParentWithNothingElse(t *testing.T) {
 	n := newTestNode(t)
-	testkit.Must(t, n.copyAll(nil, Copy{From: n.hostDir("db/data", files{"table": "rows"}), To: n.hostDir("db", nil)}))
+	testkit.Must(t, n.copyAll(Copy{From: n.hostDir("db/data", files{"table": "rows"}), To: n.hostDir("db", nil)}))
 	wantFiles(t, n.path("db"), files{"table": "rows", "data/table": "rows"})
 }
 
@@ -89,7 +84,7 @@ func TestRejectedCopyChangesNothing(t *testing.T) {
 	}{
 		"other files": {func(n *testNode) Copy {
 			return Copy{From: n.hostDir("b", files{}), To: n.hostDir("photos", files{"1.jpg": ""})}
-		}, "has files that no earlier move has left"},
+		}, "add --overwrite"},
 		"a destination above another": {func(n *testNode) Copy {
 			return Copy{From: n.hostDir("b", files{}), To: n.hostDir("x", nil)}
 		}, "contains another volume of the move"},
@@ -125,18 +120,11 @@ func TestRejectedCopyChangesNothing(t *testing.T) {
 			n := newTestNode(t)
 			content := files{"table": strings.Repeat("a", 600<<10)}
 			first := Copy{From: n.hostDir("a", content), To: n.hostDir("x/a", nil)}
-			wantError(t, n.copyAll(nil, first, tc.arrange(n)), tc.want)
+			wantError(t, n.copyAll(first, tc.arrange(n)), tc.want)
 			wantFiles(t, first.From.Path, content)
 			if exists(first.To.Path) {
 				t.Error("the first copy has been made")
 			}
 		})
 	}
-}
-
-func TestCopyIsDiscardedUnlessItIsConfirmed(t *testing.T) {
-	n := newTestNode(t)
-	c := Copy{From: n.hostDir("new", files{"table": "new"}), To: n.hostDir("old", files{"table": "old"}), Replace: true}
-	wantError(t, n.copyAll(func() error { return errors.New("started again") }, c), "started again")
-	wantFiles(t, c.To.Path, files{"table": "old"})
 }

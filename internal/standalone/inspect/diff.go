@@ -92,7 +92,7 @@ func Diff(ctx context.Context, in *instance.Instance, c DiffConfig, report contr
 	}
 	applications := noteApplications(changes, before, p.after)
 	noteNameConflicts(changes, set.Documents, report.Sources, complete.NodeName)
-	noteErasures(changes, report.Warnings)
+	noteErasures(changes, slices.Concat(report.Problems, report.Warnings))
 	noteRolledBack(changes, rollout.Edit{Before: active, After: set.Documents}, report.Problems)
 	noteFailedReleases(changes, slices.Concat(report.Problems, report.Warnings)) // the owner's rollback is a warning
 	noteSuspended(changes, report.Applications)

@@ -219,7 +219,7 @@ func (a applications) List(context.Context) (apps []control.Application, _ error
 
 func (a applications) Stop(_ context.Context, name string) error { return a.set("stop", name, true) }
 
-func (a applications) StartAfterRestore(_ context.Context, name string) error {
+func (a applications) Start(_ context.Context, name string) error {
 	return a.set("start", name, false)
 }
 

@@ -35,7 +35,6 @@ type container struct {
 	layer    diskusage.Mount  // its root filesystem; zero if unknown
 	volumes  []ephemeral.Bind // the runtime's directories for the image's VOLUME instructions
 	podFiles []ephemeral.Bind // the runtime's files for the whole pod
-	others   []ephemeral.Bind // the pod's volumes
 	// firstSizes has the bytes in each of volumes at its first measurement.
 	firstSizes map[ephemeral.Bind]uint64
 }
@@ -155,8 +154,6 @@ func newContainer(status *observed.ContainerStatus, layout ephemeral.Layout) *co
 			c.volumes = append(c.volumes, b)
 		case isBelow(b.HostPath, status.SandboxID) && isOnDisk(b.HostPath):
 			c.podFiles = append(c.podFiles, b)
-		default:
-			c.others = append(c.others, b)
 		}
 	}
 	return c

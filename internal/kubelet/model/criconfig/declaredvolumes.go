@@ -10,9 +10,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 )
 
-// PersistentParent returns the index of the container's mount that contains dir, and dir relative to
+// persistentParent returns the index of the container's mount that contains dir, and dir relative to
 // it. ok is false unless that is a writable mount of a claim or a hostPath volume, and dir is below it.
-func PersistentParent(pod *v1.Pod, c *v1.Container, dir string) (index int, relative string, ok bool) {
+func persistentParent(pod *v1.Pod, c *v1.Container, dir string) (index int, relative string, ok bool) {
 	dir = path.Join("/", dir)
 	var innermost string
 	for i, m := range c.VolumeMounts {
@@ -36,7 +36,7 @@ func PersistentParent(pod *v1.Pod, c *v1.Container, dir string) (index int, rela
 // mount. The runtime would otherwise hide that part of the volume under a directory that ends with the container.
 func CoveringMounts(pod *v1.Pod, c *v1.Container, declared []string) (mounts []v1.VolumeMount) {
 	for _, dir := range declared {
-		i, relative, ok := PersistentParent(pod, c, dir)
+		i, relative, ok := persistentParent(pod, c, dir)
 		if !ok {
 			continue
 		}

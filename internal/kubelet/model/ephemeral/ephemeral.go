@@ -44,8 +44,6 @@ type DeclaredVolume struct {
 	Amount
 	// Written indicates that the container has added to what the image had there.
 	Written bool
-	// Hidden is the host's path of the directory that it covers in a volume of the pod, or "".
-	Hidden string
 }
 
 // A File is a file that the kubelet or the runtime mounts into a pod's containers.

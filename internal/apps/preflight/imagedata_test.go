@@ -3,14 +3,12 @@ package preflight
 import (
 	"strings"
 	"testing"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
-func TestHiddenDataHoldsAnEdit(t *testing.T) {
+func TestImageDataHoldsAnEdit(t *testing.T) {
 	before := web("web:1", "", "")
 	n := servingNode(parse(t, before)...)
-	n.agent.hiddenData = &health.Problem{}
+	n.agent.imageData = filledDir(t)
 	for name, tc := range map[string]struct {
 		after string
 		want  int

@@ -5,38 +5,38 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-dev/holdfast/internal/apps/datacheck"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// CheckStop returns an error if the removal of workloads would erase data that was meant for a persistent volume.
-func (c *Checker) CheckStop(ctx context.Context, objects []manifest.Document) error {
+// CheckStop returns an error if the removal of an application's workloads would erase data in a VOLUME of an image.
+func (c *Checker) CheckStop(ctx context.Context, application string, objects []manifest.Document) error {
 	s, err := c.Cluster.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
 	r := &run{Checker: c, Request: Request{Edit: rollout.Edit{Before: objects}}, snapshot: s}
-	if err := r.checkHiddenData(ctx); err != nil || len(r.found.holds) == 0 {
-		return err
+	if data := r.imageData(ctx); len(data) > 0 {
+		return fmt.Errorf("%s: container %s would lose its files in %s, which are in a VOLUME of its image; %s",
+			data[0].Workload, data[0].Container, data[0].Path, datacheck.ImageDataRemedy(application, data[0].Path))
 	}
-	p := r.found.holds[0]
-	return fmt.Errorf("%s: %s; %s", p.Object, p.Message, p.Hint)
+	return nil
 }
 
-// checkHiddenData holds an edit that terminates a container whose data is in a VOLUME of its image, and not
-// in the volume that the VOLUME hides. A restart is exempt, because it is the last step of the remedy.
-func (r *run) checkHiddenData(ctx context.Context) error {
-	if r.Restart {
-		return nil
-	}
+// imageData returns the data in the VOLUMEs of the containers that the edit terminates.
+func (r *run) imageData(ctx context.Context) (all []datacheck.ImageData) {
 	for _, d := range r.losingPods() {
 		for _, pod := range r.snapshot.PodsOf(d.Key) {
-			if p := r.agent.HiddenData(ctx, pod); p != nil {
-				r.hold(d, "", fmt.Sprintf("terminating pod %s would erase %s: the image declares that path as a VOLUME, so its files are not in the mounted volume", pod.Name, p.Field), p.Hint)
+			for _, data := range r.agent.ImageData(ctx, pod) {
+				data.Workload = d.Key
+				if !slices.Contains(all, data) {
+					all = append(all, data)
+				}
 			}
 		}
 	}
-	return nil
+	return all
 }
 
 // losingPods returns the workloads that the edit removes or scales down, or whose pods it replaces.
