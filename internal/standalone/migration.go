@@ -2,6 +2,7 @@ package standalone
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -9,7 +10,9 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/migrate"
+	"github.com/holdfast-dev/holdfast/internal/standalone/keptsecrets"
 )
 
 // migrationTimeout bounds one attempt to migrate the objects in the API.
@@ -44,4 +47,18 @@ func (n *node) addMigration(g *rungroup.Group) {
 			}
 		}
 	}, attempted)
+}
+
+// addKeptSecrets adds the component that creates the Secrets which an uninstall has kept. No chart may be installed
+// before that, because it would generate new passwords for its old data.
+func (n *node) addKeptSecrets(g *rungroup.Group) {
+	path := n.in.Path(instance.KeptSecrets)
+	restored := make(chan struct{})
+	g.AddReady("kept secrets", func(ctx context.Context) error {
+		if err := keptsecrets.Restore(ctx, path, n.api.admin.CoreV1()); err != nil {
+			return fmt.Errorf("restore the Secrets of the uninstalled node: %w; to start without them, move %s away", err, path)
+		}
+		close(restored)
+		return idle(ctx)
+	}, restored)
 }

@@ -163,6 +163,7 @@ func (n *node) run(ctx context.Context) error {
 		g.Add("restored images", n.loadRestoredImages)
 	}
 	n.addMigration(&g)
+	n.addKeptSecrets(&g)
 	n.sources.addReaders(&g)
 	g.Add("readiness", n.announceReady)
 	g.Add("monitor", n.monitor.Run)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/keptsecrets"
 	"github.com/holdfast-dev/holdfast/internal/standalone/supervisor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
@@ -27,7 +28,8 @@ images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
 chains and cgroups. It empties the trash in the node's pools. It keeps manifests,
 snapshots, the data of claims, and what restores have replaced outside the pools
 (.holdfast-trash), and lists them. The next node in the same root directory runs
-those manifests, and gives that data to claims of the same name.
+those manifests, and gives that data to claims of the same name. It also gets the
+Secrets that the data may need, such as the passwords that charts have generated.
 
 With --purge, the next node starts empty: the command also erases the manifests,
 image archives, snapshots, encryption key and data of claims that are in the root
@@ -95,6 +97,9 @@ func (f *uninstallFlags) run(cmd *cobra.Command, in *instance.Instance) error {
 		if err := teardown.Purge(in, step); err != nil {
 			return err
 		}
+	} else if err := keptsecrets.Save(cmd.Context(), in); err != nil {
+		return fmt.Errorf("the node is stopped, but nothing was removed: cannot keep the Secrets that its data may need: %w; "+
+			"to uninstall without them, move %s away first", err, in.Path("etcd"))
 	}
 	retained, notes, err := teardown.Uninstall(cmd.Context(), in, step)
 	if err != nil {
@@ -113,7 +118,7 @@ func (f *uninstallFlags) run(cmd *cobra.Command, in *instance.Instance) error {
 
 // question returns the request for confirmation.
 func (f *uninstallFlags) question(root string) string {
-	data := "Manifests and the data of claims are kept."
+	data := "Manifests, the data of claims and the Secrets that it may need are kept."
 	if f.purge {
 		data = "It also ERASES the data of claims, the manifests, image archives, snapshots and encryption key in that directory."
 	}

@@ -87,6 +87,9 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (r
 	if records := in.DiskRecordsDir(); slices.Contains(remaining, records) {
 		notes = append(notes, "no disk was wiped; "+records+" tells the next node which disks contain data")
 	}
+	if secrets := in.Path(instance.KeptSecrets); slices.Contains(remaining, secrets) {
+		notes = append(notes, secrets+" has the passwords and keys that the kept data may need; the next node gets them")
+	}
 	return append(retained, remaining...), notes, err
 }
 
