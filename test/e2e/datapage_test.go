@@ -70,10 +70,8 @@ func TestDataRecipes(t *testing.T) {
 	archive := r.home + "/db.tar.gz"
 	r.wantOutput(r.mustShell("holdfast volume export db | gzip -1 >"+archive+"; holdfast volume import --overwrite db17 "+archive), "backups exclude: pgdata/pg_stat")
 
-	// Without the stop, the claim lasts until the next restart.
-	r.kubectl("delete", "pvc", "db", "--wait=false")
-	r.awaitOutput("status -o json", "ClaimDeleting")
-	r.wantOutput(r.holdfast("restart", "db"), "is being deleted", "holdfast disks undelete")
+	// Without the stop, the deletion is rejected.
+	r.fails("holdfast kubectl delete pvc db --wait=false", "holdfast stop")
 }
 
 // TestRemovalRecipe runs the commands for a removal in docs/change/applications.md as scripts, so "disks undelete" and

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,7 +10,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
-	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -48,41 +46,37 @@ func TestMistypedMountPath(t *testing.T) {
 	write("/data/tabels")
 	n.awaitState("db", "Held", "no volume at /data/tables")
 	n.waitForApp("web", "/data/tabels")
-	n.awaitProblem(health.DataLeftBehind, "web")
-
-	write("/data/tables")
-	n.awaitEnd(health.DataLeftBehind, "web")
+	n.wantNothingLeftBehind("web")
 }
 
-// TestHiddenDataHoldsChanges starts a container while the runtime does not report its image's VOLUME, which therefore
-// hides a part of the claim. The agent then starts with an edit pending.
-func TestHiddenDataHoldsChanges(t *testing.T) {
+// TestDataInAnImageVolume runs a database without a volume, and follows the remedy.
+func TestDataInAnImageVolume(t *testing.T) {
 	t.Parallel()
-	testenv.Need(t, "root")
-	hostDir := t.TempDir() // removed only after the node, which would create it again
-	n := startNode(t).behindProxy()
+	n := startNode(t)
 	n.holdfast("image", "load", databaseImage(t))
-	n.proxy.Set(func(c faultpoint.Call) faultpoint.Fault {
-		const verbose = "\x10\x01" // the last field of an ImageStatusRequest
-		return faultpoint.Fault{Empty: c.Verb == "ImageStatus" && strings.HasSuffix(c.Request, verbose)}
-	})
-	app := strings.Replace(fmt.Sprintf(vault, "edit: first", hostDir), `demo:latest"`, `db:latest", securityContext: {runAsUser: 0}`, 1)
-	n.write("vault.yaml", app)
-	n.waitForApp("vault")
-	n.kubectl("exec", "deployment/vault", "--", "/demo", "write", "/data/tables/note", "precious")
+	workload := func(name, container, volumes string) string {
+		return atOnce(demoWorkload("Deployment", name, "", "holdfast.local/db:latest", "serve", container, volumes))
+	}
+	const root = "securityContext: {runAsUser: 0}"
+	const mounts = root + ", volumeMounts: [{name: data, mountPath: /data/tables}]"
+	for _, name := range []string{"db", "scratch"} {
+		n.write(name+".yaml", workload(name, root, ""))
+		n.waitForApp(name)
+		n.demo("deployment/"+name, "write", "/data/tables/note", "precious")
+		n.demo("deployment/"+name, "write", "/data/tables/table", strings.Repeat("x", 100<<10))
+		n.write(name+".yaml", workload(name, root+", env: [{name: A, value: b}]", ""))
+		n.awaitState(name, "Held", "would lose its files in /data/tables")
+	}
+	n.fails("holdfast stop db", "/data/tables")
+	n.fails("holdfast restart db", "/data/tables")
 
-	n.stopAgent()
-	n.proxy.Set(func(faultpoint.Call) faultpoint.Fault { return faultpoint.Fault{} })
-	n.write("vault.yaml", strings.Replace(app, "edit: first", "edit: second", 1))
-	n.up()
+	n.write("db.yaml", workload("db", mounts, mountsClaim("db"))+claimOf("db", "4Mi"))
+	n.repair(health.DataInImageVolume, "db")
+	n.waitForApp("db", "ClaimName:db")
+	n.awaitOutput("kubectl exec deployment/db -- /demo cat /data/tables/note", "precious")
 
-	n.awaitState("vault", "Held", "would erase /data/tables")
-	n.fails("holdfast stop vault", "would erase /data/tables")
-	n.followRemedy(health.VolumeHidden, "")
-	n.holdfast("restart", "vault")
-	n.eventually("the edit is applied", func() error { return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "edit: second") })
-	n.mustShell("grep precious " + n.disk("default/vault", lifecycle.StateBound).Path + "/tables/note")
-	n.awaitEnd(health.VolumeHidden, "")
+	n.write("scratch.yaml", workload("scratch", mounts, "volumes: [{name: data, emptyDir: {}}]"))
+	n.awaitEnd(health.DataInImageVolume, "scratch")
 }
 
 // databaseImage returns the archive of an image that declares the VOLUME /data/tables.

@@ -28,7 +28,7 @@ func (n *node) copyData(object string) {
 func (n *node) moveCommand(object string) string {
 	n.t.Helper()
 	remedy := string(n.awaitProblem(health.ManifestNotApplied, object).Hint)
-	match := regexp.MustCompile(`"([^"]* --move-data)"`).FindStringSubmatch(remedy)
+	match := regexp.MustCompile(`"([^"]* --move-data[^"]*)"`).FindStringSubmatch(remedy)
 	if match == nil {
 		n.t.Fatalf("the remedy %q moves nothing", remedy)
 	}
@@ -67,7 +67,8 @@ func TestMoveOfADirectory(t *testing.T) {
 	n.waitForApp("db", second)
 	n.awaitNote("default", "db")
 	n.wantNothingLeftBehind("db")
-	n.fails("holdfast rollback db", "revision 1 uses hostPath "+first+", which lacks what has since been written to hostPath "+second)
+	n.demo("deployment/db", "write", "/data/later", "newer")
+	n.fails("holdfast rollback db", `"later" missing or different`)
 
 	// While the typo is held, the applied revision must not start on the directory that is gone.
 	n.holdfast("stop", "db")

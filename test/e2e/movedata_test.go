@@ -200,18 +200,24 @@ func TestMoveByHand(t *testing.T) {
 	write("/third")
 	n.awaitState("db", "Held", "empty hostPath")
 	run("cp -a /srv/new /srv/third")
-	n.awaitState("db", "Held", "not known to be a complete copy")
-	n.fails("holdfast start db --move-data", "has files that no earlier move has left there")
+	n.awaitState("db", "Held", "compared only while no pod can write")
 	n.demo("deployment/db", "write", "/data/later", "newer")
+	run("holdfast stop db\nholdfast start db || true")
+	n.awaitState("db", "Held", `"later" missing or different`)
+	n.waitForApp("db", dir+"/new")
 	run("holdfast stop db\ncp -au /srv/new/. /srv/third\nholdfast start db")
 	n.waitForApp("db", dir+"/third")
 
 	write("/old")
-	n.awaitState("db", "Held", "outdated copy")
+	n.awaitState("db", "Held", `"later" missing or different`)
 	run(strings.NewReplacer("/srv/new", "/srv/old", "/srv/old", "/srv/third").Replace(script))
 	n.waitForApp("db", dir+"/old")
 	n.awaitOutput("kubectl exec deployment/db -- /demo cat /data/later", "newer")
 	n.holdfast("status")
+
+	// Nothing has been written since that copy, so the way back needs no command.
+	write("/third")
+	n.waitForApp("db", dir+"/third")
 }
 
 // TestOutdatedCopyStaysHeld undoes a move. Later, another application takes the old directory.
@@ -242,13 +248,59 @@ func TestOutdatedCopyStaysHeld(t *testing.T) {
 
 	t.Log("a stop and a start without a copy release nothing")
 	n.write("db.yaml", workload("db", "/old"))
-	n.awaitState("db", "Held", "outdated copy")
+	n.awaitState("db", "Held", `"later" missing or different`)
 	n.mustShell("holdfast stop db\nholdfast start db || true")
 	n.awaitOutput("kubectl exec deployment/db -- /demo cat /data/later", "newer")
-	n.awaitState("db", "Held", "outdated copy")
+	n.awaitState("db", "Held", `"later" missing or different`)
 
 	t.Log("the files of another application are not replaced")
 	n.write("other.yaml", workload("other", "/old"))
 	n.waitForApp("other")
-	n.fails("holdfast start db --move-data", "application db is unchanged: another workload uses the files")
+	n.demo("deployment/other", "write", "/data/own", "other")
+	n.fails("holdfast start db --move-data --overwrite", "application db is unchanged: another workload uses the files")
+}
+
+// TestMoveOfASharedDirectory moves a directory that two applications write.
+func TestMoveOfASharedDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t)
+	write := func(sub string) {
+		for _, name := range []string{"fetch", "sort"} {
+			n.write(name+".yaml", annotated(demoWorkload("Deployment", name, "", demoImage, "serve", mountsData, hostData(dir+sub)),
+				`holdfast.dev/wait: "false", holdfast.dev/shares-data: "true"`))
+		}
+	}
+	testkit.WriteFile(t, dir+"/old/note", "precious")
+	write("/old")
+	n.waitForApp("fetch")
+	n.waitForApp("sort")
+
+	write("/new")
+	n.awaitState("sort", "Held", "would start on")
+	n.copyData("fetch")
+	for _, name := range []string{"fetch", "sort"} {
+		n.waitForApp(name, dir+"/new")
+		n.awaitNote("default", name)
+	}
+}
+
+// TestEditOfAStaticPod mistypes the directory of a static pod, and then gives its data up.
+func TestEditOfAStaticPod(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t)
+	pod := func(sub string) string {
+		return demoPod("db", "serve", "    "+mountsData+"\n  "+hostData(dir+sub)+"\n")
+	}
+	testkit.WriteFile(t, dir+"/old/note", "precious")
+	n.write("db.yaml", pod("/old"))
+	n.running("db-edge-1")
+
+	n.write("db.yaml", pod("/typo"))
+	n.waitForFileProblem(health.ManifestNotApplied, "db.yaml", "would start on the empty hostPath")
+	n.awaitOutput("kubectl exec db-edge-1 -- /demo cat /data/note", "precious")
+
+	n.write("db.yaml", strings.Replace(pod("/typo"), "metadata:", "metadata:\n  annotations: {holdfast.dev/without-data: first}", 1))
+	n.awaitOutput("kubectl get pod db-edge-1 -o yaml", dir+"/typo")
 }

@@ -87,12 +87,10 @@ func (o *owner) moveByCopy() {
 		testkit.WriteFile(o.t, a.HostPath+"/PG_VERSION", "unfinished")
 		o.mustShell("cp -a " + oldUploads + " " + a.Uploads)
 		o.holdfast("restart") // the agent
-		o.awaitState(name, "Held", "not known to be a complete copy")
+		o.awaitState(name, "Held", "compared only while no pod can write")
 		o.verifyRecords(a)
 		o.upload(a, "late")
 
-		o.fails(o.moveCommand(name), "has files that no earlier move has left there")
-		testkit.Must(o.t, os.RemoveAll(disks+"/new"))
 		o.copyData(name)
 		o.verifyMove(a, "early", "late")
 	})

@@ -400,3 +400,26 @@ func testRollbackOfTakeover(t *testing.T, n *node) {
 		t.Errorf("the object that was taken over has the UID %s, want %s", got, moved)
 	}
 }
+
+// TestUninstallKeepsGeneratedSecrets reinstalls a node whose chart has generated a key for its data.
+func TestUninstallKeepsGeneratedSecrets(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	const secret = `---
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+data:
+  key: {{ dig "data" "key" (randAlphaNum 24 | b64enc) (lookup "v1" "Secret" .Release.Namespace "db") }}
+`
+	workload := demoWorkload("Deployment", "db", "", demoImage, "serve", mountsData, mountsClaim("db"))
+	n.write("db.yaml", n.inlineChart("db", workload+claimOf("db", "4Mi")+secret))
+	n.waitForApp("db")
+	n.demo("deployment/db", "write", "/data/note", "precious")
+	key := n.kubectl("get", "secret", "db", "-o", "jsonpath={.data.key}")
+
+	n.holdfast("uninstall", "--yes")
+	n.up()
+	n.awaitNote("default", "db")
+	n.prints(key, "get", "secret", "db", "-o", "jsonpath={.data.key}")
+}
