@@ -538,6 +538,7 @@ func describeObjects(view *control.Application, objects []manifest.Document) {
 		if rollout.IsWorkload(d.Key) {
 			view.Workloads = append(view.Workloads, rollout.ObjectOf(d.Key))
 			hostPaths.Insert(rollout.HostPathsOf(d)...)
+			view.Mounts = append(view.Mounts, control.MountsOf(d.Key.Namespace, rollout.SpecsOf(d)...)...)
 			if template, _ := workload.Template(d.Object); template != nil && !rollout.IsJob(d.Key) && !podsecurity.MeetsBaseline(template) {
 				view.Privileged = append(view.Privileged, rollout.ObjectOf(d.Key))
 			}

@@ -71,6 +71,7 @@ type Reader struct {
 	// retracted has the claims that are known to be retracted, and used those whose data the caller has requested.
 	retracted map[string]claimdata.Omission
 	used      sets.Set[string]
+	filters   map[filterKey]*claimdata.Filter
 }
 
 // Open opens the backup and reads its index. The caller closes the reader.
@@ -133,6 +134,7 @@ func (r *Reader) begin(input io.Reader) error {
 	if err := r.readIndex(); err != nil {
 		return fmt.Errorf("read %s: %w", r.name, err)
 	}
+	r.addInnerFilters()
 	return nil
 }
 
@@ -147,12 +149,16 @@ func (r *Reader) VerifyAhead(ctx context.Context, progress claimdata.Progress) e
 	if err := ahead.begin(r.secondReading); err != nil {
 		return err
 	}
+	ahead.filters = r.filters
 	if err := ahead.verify(ctx, progress); err != nil {
 		return err
 	}
 	for _, v := range r.Volumes {
 		if measured := ahead.Volume(v.Claim); measured != nil {
 			v.Usage = measured.Usage
+		}
+		for _, inner := range v.Inner {
+			inner.Usage = r.Filter(inner.Claim, false).Usage
 		}
 	}
 	r.retracted = ahead.retracted
@@ -173,7 +179,7 @@ func (r *Reader) verify(ctx context.Context, progress claimdata.Progress) error 
 		return err
 	}
 	for _, v := range r.Volumes {
-		usage, err := r.SkipVolume(ctx, v, progress)
+		usage, err := r.readVolume(ctx, v, progress, r.learner(v))
 		if err != nil {
 			return err
 		}
@@ -273,6 +279,9 @@ func (r *Reader) readIndex() error {
 	}
 	for _, v := range r.Volumes {
 		v.Claim = nameOfStored(v.Claim)
+		if slices.ContainsFunc(v.Inner, func(inner *claimdata.Volume) bool { return inner == nil || !filepath.IsLocal(inner.Relative) }) {
+			return fmt.Errorf("%w: its index has an incomplete description of a directory inside %s", ErrDamaged, v.Claim)
+		}
 	}
 	for i, o := range r.Omitted {
 		// A stored index may have only this text, which is therefore a part of the format.

@@ -194,8 +194,14 @@ func (s *volumeStream) Next() (*tar.Header, error) {
 	return h, nil
 }
 
-// SkipVolume reads past the next volume, which must be v, and returns what its data occupies.
-func (r *Reader) SkipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) (usage claimdata.Usage, _ error) {
+// SkipVolume reads past the next volume, which must be v.
+func (r *Reader) SkipVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress) error {
+	_, err := r.readVolume(ctx, v, progress, func(*tar.Header, int64) {})
+	return err
+}
+
+// readVolume is SkipVolume, and returns what the volume's data occupies. It calls visit for each entry.
+func (r *Reader) readVolume(ctx context.Context, v *claimdata.Volume, progress claimdata.Progress, visit func(h *tar.Header, bytes int64)) (usage claimdata.Usage, _ error) {
 	stream := r.streamOf(v)
 	h, err := stream.Next()
 	for err == nil {
@@ -208,6 +214,7 @@ func (r *Reader) SkipVolume(ctx context.Context, v *claimdata.Volume, progress c
 		h, err = stream.Next()
 		stored := min(current.Size, r.consumed.bytes-start)
 		usage.Add(stored, current.Typeflag == tar.TypeDir)
+		visit(current, stored)
 		progress.Add(stored)
 	}
 	if !errors.Is(err, io.EOF) {

@@ -2,6 +2,7 @@ package coverage
 
 import (
 	"cmp"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -16,93 +17,178 @@ import (
 
 // ApplicationData says what the restore of an application replaces.
 type ApplicationData struct {
-	// Own has the claims and host directories that the restore replaces, if the backup has them.
+	// Own has the claims and host paths that the restore replaces, if the backup has them.
 	Own []string
-	// Shared has the application's other directories, each with the name of another application that uses it.
-	Shared map[string]string
-	// Foreign has the paths inside Own that other applications write. They are left unchanged.
-	Foreign []string
+	// Only has the paths to replace in each volume of Own that is not replaced as a whole.
+	Only map[string][]string
+	// Foreign has the paths in each volume of Own that stay unchanged, each with the application that uses it.
+	Foreign map[string]map[string]string
+	// Shared has the application's places that stay unchanged.
+	Shared []SharedPlace
 }
 
-// OfApplication returns the data of one of the node's applications. A directory that another application writes or
-// annotates is the application's own only if the application has an annotation that requests its backup.
-func OfApplication(app control.Application, all []control.Application) ApplicationData {
-	others := slices.DeleteFunc(slices.Clone(all), func(a control.Application) bool { return a.Name == app.Name })
-	own, shared := sets.New[string](), map[string]string{}
-	for _, v := range app.HostVolumes {
-		has := func(matches func(hostvolume.Volume) bool) bool {
-			return slices.ContainsFunc(app.HostVolumes, func(w hostvolume.Volume) bool { return w.Path == v.Path && matches(w) })
-		}
-		other := slices.IndexFunc(others, func(other control.Application) bool { return uses(other, v.Path) })
-		switch {
-		case v.IsNFS():
-		case has(isRequest):
-			own.Insert(v.Path)
-		case has(func(w hostvolume.Volume) bool { return w.Mode == wellknown.BackupExclude }):
-		case other < 0:
-			own.Insert(v.Path)
-		case pathclass.Of(v.Path).NeedsBackup():
-			shared[v.Path] = others[other].Name
+// A SharedPlace is a volume, or a subPath of it, that another application uses too.
+type SharedPlace struct{ Volume, SubPath, Application string }
+
+func (p SharedPlace) String() string {
+	if p.SubPath == "" || filepath.IsAbs(p.Volume) {
+		return filepath.Join(p.Volume, p.SubPath)
+	}
+	return p.SubPath + " in " + p.Volume
+}
+
+// A Locator returns where a subPath of a claim or of a host path really is. subPath may be "".
+type Locator func(volume, subPath string) string
+
+// OfApplication returns the data of one of the node's applications. A place is what an application mounts: a volume, or
+// a subPath of it. If the wiki mounts /srv/wiki, then
+//
+//   - the place is left if another application writes /srv/wiki or /srv;
+//   - otherwise it is restored, but without /srv/wiki/db if another application writes that.
+//
+// The annotations of host paths change the first rule. A place whose backup the application requests is always its own.
+// A request by another application counts as writing. By excluding a directory above the place, as a file manager may,
+// another application declares that it has no data there.
+func OfApplication(app control.Application, all []control.Application, locate Locator) ApplicationData {
+	var others []place
+	for _, other := range all {
+		if other.Name != app.Name {
+			others = append(others, placesOf(other, locate)...)
 		}
 	}
+
+	data := ApplicationData{Only: map[string][]string{}, Foreign: map[string]map[string]string{}}
+	var own, left []place
+	for _, p := range placesOf(app, locate) {
+		p.location = filepath.Join(locate(p.volume, ""), p.subPath) // A restore follows no symlink inside a volume.
+		user := slices.IndexFunc(others, func(other place) bool { return other.uses(p.location) })
+		switch {
+		case p.isExcluded && !p.isRequested:
+		case p.isRequested || user < 0:
+			own = append(own, p)
+		case p.needsBackup:
+			data.Shared = append(data.Shared, SharedPlace{p.volume, p.subPath, others[user].application})
+			p.application = others[user].application
+			left = append(left, p)
+		}
+	}
+	slices.SortFunc(data.Shared, func(a, b SharedPlace) int { return cmp.Compare(a.String(), b.String()) })
+	data.Shared = slices.Compact(data.Shared)
 
 	// A path such as /etc/localtime is in no backup, so it would leave nothing to restore.
-	hasData := slices.ContainsFunc(app.HostVolumes, func(v hostvolume.Volume) bool {
-		return own.Has(v.Path) && (isRequest(v) || pathclass.Of(v.Path).NeedsBackup())
-	})
-	if len(shared) > 0 && !hasData {
-		own.Clear()
+	if len(left) > 0 && !slices.ContainsFunc(own, func(p place) bool { return p.needsBackup || p.isRequested }) {
+		return data
 	}
 
-	foreign := sets.New[string]()
-	for _, other := range others {
-		for _, v := range other.HostVolumes {
-			isInside := slices.ContainsFunc(own.UnsortedList(), func(dir string) bool { return fspath.Within(v.Path, dir) })
-			if isInside && !own.Has(v.Path) && writes(other, v) {
-				foreign.Insert(v.Path)
-			}
-		}
+	// What remains of the application's places is its own, even if another application writes there too.
+	foreign := slices.DeleteFunc(others, func(other place) bool { return !other.writes })
+	foreign = slices.DeleteFunc(append(foreign, left...), func(other place) bool {
+		return slices.ContainsFunc(own, func(p place) bool { return p.location == other.location })
+	})
+	subPaths := map[string][]string{}
+	for _, p := range own {
+		subPaths[p.volume] = append(subPaths[p.volume], cmp.Or(p.subPath, "."))
 	}
-	return ApplicationData{Own: slices.Concat(app.Claims, sets.List(own)), Shared: shared, Foreign: sets.List(foreign)}
+	for _, volume := range slices.SortedFunc(maps.Keys(subPaths), claimsFirst) {
+		data.add(volume, locate(volume, ""), outermostPaths(subPaths[volume]), foreign)
+	}
+	return data
 }
 
-// WithPathsOf returns all applications with the paths that app has for the directories that they share with it, because
-// one of two applications may reach a directory through a symlink. resolve returns a path without symlinks.
-func WithPathsOf(app control.Application, all []control.Application, resolve func(string) string) []control.Application {
-	own := map[string]string{}
+// add adds a volume whose top directory is at top, and in which the application has its own paths.
+func (d *ApplicationData) add(volume, top string, paths []string, foreign []place) {
+	d.Own = append(d.Own, volume)
+	if paths[0] != "." {
+		d.Only[volume] = paths
+	}
+	for _, other := range foreign {
+		relative, isInside := fspath.Rel(other.location, top)
+		if !isInside || slices.ContainsFunc(paths, func(path string) bool { return fspath.Within(path, relative) }) {
+			continue
+		}
+		if d.Foreign[volume] == nil {
+			d.Foreign[volume] = map[string]string{}
+		}
+		d.Foreign[volume][relative] = cmp.Or(d.Foreign[volume][relative], other.application)
+	}
+}
+
+// RelatedVolumes returns the volumes that a backup reads as of one instant for an application: its claims, and its own
+// host paths.
+func RelatedVolumes(app control.Application, all []control.Application) []string {
+	asWritten := func(volume, subPath string) string { return filepath.Join(volume, subPath) }
+	own := sets.New(OfApplication(app, all, asWritten).Own...).Insert(app.Claims...)
+	return slices.SortedFunc(maps.Keys(own), claimsFirst)
+}
+
+func claimsFirst(a, b string) int {
+	if filepath.IsAbs(a) == filepath.IsAbs(b) {
+		return cmp.Compare(a, b)
+	}
+	if filepath.IsAbs(a) {
+		return 1
+	}
+	return -1
+}
+
+// outermostPaths returns the distinct paths that are not below another, sorted.
+func outermostPaths(paths []string) []string {
+	return slices.DeleteFunc(sets.List(sets.New(paths...)), func(path string) bool {
+		return slices.ContainsFunc(paths, func(other string) bool { return fspath.Below(path, other) })
+	})
+}
+
+// A place is a volume, or a subPath of it, that an application mounts.
+type place struct {
+	application, volume, subPath string
+	// location is where the place really is.
+	location string
+	// needsBackup is false for a path of the host's system, and writes is then false too.
+	needsBackup, writes bool
+	// isRequested and isExcluded say what the application's annotations choose for the volume.
+	isRequested, isExcluded bool
+}
+
+// uses reports whether a place keeps another application from restoring a location.
+func (p place) uses(location string) bool {
+	if p.location == location {
+		return p.writes || p.isRequested
+	}
+	return fspath.Within(location, p.location) && p.writes && (!p.isExcluded || p.isRequested)
+}
+
+// placesOf returns the places of an application in its claims, and in the host paths that concern backups. A volume
+// that no container mounts is one place.
+func placesOf(app control.Application, locate Locator) (places []place) {
+	volumes := sets.New(app.Claims...)
 	for _, v := range app.HostVolumes {
-		own[resolve(v.Path)] = v.Path
-	}
-	rename := func(path string) string { return cmp.Or(own[resolve(path)], path) }
-
-	renamed := slices.Clone(all)
-	for i, other := range all {
-		renamed[i].HostPaths, renamed[i].HostVolumes = nil, nil
-		for _, path := range other.HostPaths {
-			renamed[i].HostPaths = append(renamed[i].HostPaths, rename(path))
-		}
-		for _, v := range other.HostVolumes {
-			v.Path = rename(v.Path)
-			renamed[i].HostVolumes = append(renamed[i].HostVolumes, v)
+		if !v.IsNFS() {
+			volumes.Insert(v.Path)
 		}
 	}
-	return renamed
-}
 
-// uses reports whether an application requests the backup of a directory, or writes to it. By excluding a directory
-// above it, as a file manager may, the application declares that it has no data there.
-func uses(app control.Application, dir string) bool {
-	return slices.ContainsFunc(app.HostVolumes, func(v hostvolume.Volume) bool {
-		if v.Path == dir {
-			return isRequest(v) || writes(app, v)
+	for _, volume := range sets.List(volumes) {
+		hasMode := func(matches func(mode string) bool) bool {
+			return slices.ContainsFunc(app.HostVolumes, func(v hostvolume.Volume) bool { return v.Path == volume && matches(v.Mode) })
 		}
-		return fspath.Within(dir, v.Path) && writes(app, v) && v.Mode != wellknown.BackupExclude
-	})
-}
+		mounts := slices.DeleteFunc(slices.Clone(app.Mounts), func(m control.Mount) bool { return m.Volume != volume })
+		if len(mounts) == 0 {
+			isWritable := slices.ContainsFunc(app.HostPaths, func(path string) bool { return filepath.Clean(path) == volume })
+			mounts = []control.Mount{{Writable: isWritable}}
+		}
 
-func isRequest(v hostvolume.Volume) bool { return v.Mode != "" && v.Mode != wellknown.BackupExclude }
-
-// writes reports whether an application stores data in one of its volumes.
-func writes(app control.Application, v hostvolume.Volume) bool {
-	return pathclass.Of(v.Path).NeedsBackup() && slices.ContainsFunc(app.HostPaths, func(path string) bool { return filepath.Clean(path) == v.Path })
+		top := locate(volume, "")
+		for _, m := range mounts {
+			p := place{application: app.Name, volume: volume, subPath: m.SubPath, location: locate(volume, m.SubPath)}
+			if !fspath.Within(p.location, top) { // The kubelet follows no symlink out of a volume.
+				p.location = filepath.Join(top, m.SubPath)
+			}
+			p.needsBackup = !filepath.IsAbs(volume) || pathclass.Of(filepath.Join(volume, m.SubPath)).NeedsBackup()
+			p.writes = m.Writable && p.needsBackup
+			p.isRequested = hasMode(func(mode string) bool { return mode != "" && mode != wellknown.BackupExclude })
+			p.isExcluded = hasMode(func(mode string) bool { return mode == wellknown.BackupExclude })
+			places = append(places, p)
+		}
+	}
+	return places
 }

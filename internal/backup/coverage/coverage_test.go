@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -225,43 +224,5 @@ func TestUncoveredInEarlierRelease(t *testing.T) {
 	v.Omit(nil)
 	if got := Uncovered(v, omitted); len(got) > 0 {
 		t.Errorf("with a record: got %q, want nothing", got)
-	}
-}
-
-func TestOfApplication(t *testing.T) {
-	application := func(name, mounts string) control.Application {
-		app := control.Application{Name: name, HostVolumes: pod(mounts)}
-		for mount := range strings.FieldsSeq(mounts) {
-			if path, _, _ := strings.Cut(mount, "="); !strings.HasSuffix(mount, ":ro") {
-				app.HostPaths = append(app.HostPaths, path)
-			}
-		}
-		return app
-	}
-	for name, test := range map[string]struct{ own, other, want string }{
-		"its own":                    {"/a /b=live /c=exclude", "/d /a:ro", "[/a /b] map[] []"},
-		"a download directory":       {"/a /dl", "/dl", "[/a] map[/dl:other] []"},
-		"only a system path is left": {"/etc/localtime /srv/db", "/srv", "[] map[/srv/db:other] []"},
-		"it has asked for that":      {"/dl=live", "/dl", "[/dl] map[] []"},
-		"only the other has asked":   {"/a", "/a=live:ro", "[] map[/a:other] []"},
-		"the other writes above":     {"/media/dl", "/media", "[] map[/media/dl:other] []"},
-		"a file manager excludes it": {"/srv/db", "/srv=exclude / /var/log", "[/srv/db] map[] []"},
-		"the other writes inside":    {"/site=live", "/site/blog /site/logo:ro", "[/site] map[] [/site/blog]"},
-	} {
-		app := application("app", test.own)
-		data := OfApplication(app, []control.Application{app, application("other", test.other)})
-		if got := fmt.Sprint(data.Own, data.Shared, data.Foreign); got != test.want {
-			t.Errorf("%s: got %s, want %s", name, got, test.want)
-		}
-	}
-}
-
-func TestDirectorySharedThroughASymlink(t *testing.T) {
-	app := control.Application{Name: "app", HostVolumes: pod("/a /mnt/dl"), HostPaths: []string{"/a", "/mnt/dl"}}
-	other := control.Application{Name: "other", HostVolumes: pod("/srv/dl"), HostPaths: []string{"/srv/dl"}}
-	resolve := strings.NewReplacer("/srv", "/mnt").Replace
-	data := OfApplication(app, WithPathsOf(app, []control.Application{app, other}, resolve))
-	if got, want := fmt.Sprint(data.Own, data.Shared), "[/a] map[/mnt/dl:other]"; got != want {
-		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -34,10 +34,11 @@ type Client struct{ Instance *instance.Instance }
 // if no pod could write to the claims before use returned.
 func (c Client) Freeze(ctx context.Context, r claimdata.FreezeRequest, use func(ctx context.Context, frozen []string) error) error {
 	s, err := open(ctx, c.Instance, request{Request: freezer.Request{
-		Claim:      r.Claims[0],
-		MoreClaims: r.Claims[1:],
-		Pods:       r.Pods,
-		Exclusive:  r.Exclusive,
+		Claim:       r.Claims[0],
+		MoreClaims:  r.Claims[1:],
+		Pods:        r.Pods,
+		Exclusive:   r.Exclusive,
+		KeepRunning: r.KeepRunning,
 	}})
 	if err != nil {
 		return err

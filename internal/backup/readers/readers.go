@@ -12,19 +12,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
 // Config says how pods are found and restarted. All fields are required.
 type Config struct {
 	Client kubernetes.Interface
-	// Affects reports whether the data at a path of the host was replaced.
-	Affects func(path string) bool
+	// Affects reports whether the data in a subPath of a claim, or of a path of the host, was replaced.
+	Affects func(volume, subPath string) bool
 	// RestartPod restarts the containers of a pod.
 	RestartPod func(ctx context.Context, namespace, name string) error
 	Step       func(text string)
 }
 
-// Restart restarts the pods whose hostPath volumes show replaced data. No pod of a claim runs during a swap.
+// Restart restarts the pods whose mounts show replaced data.
 func Restart(ctx context.Context, cfg Config) error {
 	pods, err := cfg.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -44,9 +46,9 @@ func Restart(ctx context.Context, cfg Config) error {
 	return errors.Join(errs...)
 }
 
-func reads(pod *corev1.Pod, affects func(path string) bool) bool {
+func reads(pod *corev1.Pod, affects func(volume, subPath string) bool) bool {
 	if pod.DeletionTimestamp != nil || pod.Status.Phase != corev1.PodRunning {
 		return false
 	}
-	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil && affects(v.HostPath.Path) })
+	return slices.ContainsFunc(control.MountsOf(pod.Namespace, &pod.Spec), func(m control.Mount) bool { return affects(m.Volume, m.SubPath) })
 }

@@ -37,6 +37,8 @@ type Backup struct {
 	// Omit and Skip list paths, relative to Mount, that are left out. A directory in Omit is stored empty.
 	Omit []string
 	Skip []string
+	// Only, if set, is the only name in Mount that is stored.
+	Only string
 
 	// Progress, if set, is called with each amount of data that has been processed.
 	Progress func(bytes int64)
@@ -132,6 +134,10 @@ func (b Backup) args() []string {
 
 func (b Backup) excludes() []string {
 	patterns := []string{tagsPattern + strings.Join(b.Tags, ",")}
+	if b.Only != "" {
+		top := escapePattern(b.DraftDir + b.Path)
+		patterns = append(patterns, top+"/*", "!"+top+"/"+escapePattern(b.Only))
+	}
 	for _, omitted := range b.Omit {
 		pattern := escapePattern(path.Join(b.DraftDir+b.Path, omitted))
 		if isDirAt(b.Mount, omitted) {

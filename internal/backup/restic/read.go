@@ -122,6 +122,26 @@ func (c *Client) Stat(ctx context.Context, snapshot, path string) (exists, isDir
 	return exists, isDir, err
 }
 
+// A Node is a file or directory of a snapshot.
+type Node struct {
+	// Path has U+FFFD in place of each byte that is not UTF-8.
+	Path  string
+	Type  string
+	Size  int64
+	Inode uint64
+}
+
+// List calls visit for some paths of a snapshot, and for all that is below them.
+func (c *Client) List(ctx context.Context, snapshot string, paths []string, visit func(Node)) error {
+	handle := func(line []byte) {
+		var node Node
+		if json.Unmarshal(line, &node) == nil && node.Path != "" {
+			visit(node)
+		}
+	}
+	return c.run(ctx, call{args: append([]string{"ls", "--no-lock", "--json", "--recursive", snapshot}, paths...), stdout: &lineWriter{handle: handle}})
+}
+
 // CopyArgs returns the arguments with which restic copies a file, or the content of a directory, into the
 // directory that an additional --target names.
 func CopyArgs(snapshot, file string, isDir bool) []string {
@@ -137,7 +157,7 @@ type Restore struct {
 	// Path is the directory in the snapshot whose content is created in Target.
 	Path   string
 	Target string
-	// Only, if not empty, lists the files to restore, relative to Path.
+	// Only, if not empty, lists the files and directories to restore, relative to Path.
 	Only []string
 	// NoXattrs omits extended attributes, which the filesystem of Target may not support.
 	NoXattrs bool

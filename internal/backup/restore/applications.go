@@ -20,25 +20,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
-	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
 // VolumesOfApplication returns the claims and host directories of an application of a running node.
-func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) (none coverage.ApplicationData, _ error) {
+func VolumesOfApplication(ctx context.Context, in *instance.Instance, name string) (data coverage.ApplicationData, _ error) {
 	apps, err := nodeaccess.ListApplications(ctx, in)
 	if err != nil {
-		return none, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
+		return data, fmt.Errorf("list the applications: %w; --claim needs no running node", err)
 	}
 	i := slices.IndexFunc(apps, func(app control.Application) bool { return app.Name == name })
 	if i < 0 {
-		return none, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
+		return data, fmt.Errorf(`the node has no application %q: "holdfast status" lists them, and --claim restores a claim of none`, name)
 	}
-	gate, err := nodeconfig.SavedGate(in)
-	if err != nil {
-		return none, err
-	}
-	return coverage.OfApplication(apps[i], coverage.WithPathsOf(apps[i], apps, gate.Host().Real)), nil
+	err = nodeaccess.With(in, func(a nodeaccess.Access) error {
+		objects, err := a.Objects(ctx)
+		if err == nil {
+			data = coverage.OfApplication(apps[i], apps, func(volume, subPath string) string { return a.Gate.Locate(objects, volume, subPath) })
+		}
+		return err
+	})
+	return data, err
 }
 
 // fillApplications fills claims of a running node. Where possible, it writes the new data first, and stops
@@ -55,9 +57,9 @@ func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, sess
 		return err
 	}
 
-	users := f.runningUsers(ctx, plan)
+	users, partial := f.runningUsers(ctx, plan), plan.PartialClaims()
 	if len(users) == 0 {
-		return f.fillUnused(ctx, a, session)
+		return f.fillUnused(ctx, a, session, partial)
 	}
 	if f.DryRun {
 		var names []string
@@ -68,7 +70,7 @@ func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, sess
 		return ahead.fill(ctx, a, session)
 	}
 	if len(unbound) > 0 || !plan.CanWriteAhead() {
-		return f.whileStopped(ctx, users, func() error { return f.fillUnused(ctx, a, session) })
+		return f.whileStopped(ctx, users, func() error { return f.fillUnused(ctx, a, session, partial) })
 	}
 
 	announce(f.Progress, plan, false)
@@ -77,7 +79,7 @@ func (f filling) fillApplications(ctx context.Context, a nodeaccess.Access, sess
 		return err
 	}
 	return f.whileStopped(ctx, users, func() error {
-		return session.Exclude(ctx, f.names(), func(ctx context.Context) error {
+		return session.Exclude(ctx, f.wholeNames(partial), func(ctx context.Context) error {
 			if err := plan.AwaitUnmounted(ctx); err != nil {
 				return err
 			}
@@ -93,9 +95,12 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (users 
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so none is stopped: %v", err))
 	}
-	isAffected := func(name string) bool { return slices.Contains(f.names(), name) || plan.Affects(name) }
+	whole := f.wholeNames(plan.PartialClaims())
 	for _, app := range apps {
-		if !slices.ContainsFunc(slices.Concat(app.Claims, app.HostPaths), isAffected) {
+		isUser := func(volume string) bool {
+			return slices.Contains(whole, volume) || mountsReplacedData(app, volume, plan)
+		}
+		if !slices.ContainsFunc(slices.Concat(app.Claims, app.HostPaths), isUser) {
 			continue
 		}
 		if app.Stopped {
@@ -107,14 +112,26 @@ func (f filling) runningUsers(ctx context.Context, plan *claimdata.Plan) (users 
 	return users
 }
 
+// mountsReplacedData reports whether an application sees data that a plan replaces through one of its volumes.
+func mountsReplacedData(app control.Application, volume string, plan *claimdata.Plan) bool {
+	volume = filepath.Clean(volume)
+	mounts := slices.DeleteFunc(slices.Clone(app.Mounts), func(m control.Mount) bool { return m.Volume != volume })
+	if len(mounts) == 0 {
+		// The application only defines the claim, or its pods need it without a mount.
+		return plan.Affects(volume, "") && (filepath.IsAbs(volume) || !slices.Contains(plan.PartialClaims(), volume))
+	}
+	return slices.ContainsFunc(mounts, func(m control.Mount) bool { return plan.Affects(volume, m.SubPath) })
+}
+
 // noteInnerVolumes adds a note for each hostPath volume that a plan replaces as a part of a host directory.
 func (f filling) noteInnerVolumes(ctx context.Context, plan *claimdata.Plan, objects claimdata.Objects) {
 	apps, _ := nodeaccess.ListApplications(ctx, f.Instance) // runningUsers reports a failure.
 	claims, _ := objects.List()
 	separate := slices.Concat(f.hostDirs, claims)
+	affects := func(path string) bool { return plan.Affects(path, "") }
 	for _, c := range plan.Changes {
 		if c.Action == claimdata.Replace && filepath.IsAbs(c.Volume.Claim) {
-			c.Notes = append(c.Notes, innerVolumeNotes(c.Volume.Claim, apps, separate, plan.Affects)...)
+			c.Notes = append(c.Notes, innerVolumeNotes(c.Volume.Claim, apps, separate, affects)...)
 		}
 	}
 }

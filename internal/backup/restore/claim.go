@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,6 +29,9 @@ type ClaimConfig struct {
 	AnyClaim bool
 	// Exclude names host directories that are left unchanged, even inside a volume that is restored.
 	Exclude []string
+	// Application is set for the restore or the undo of one application. Data then says which parts of the claims are its own.
+	Application string
+	Data        coverage.ApplicationData
 	// DryRun makes all checks, and changes nothing.
 	DryRun  bool
 	Confirm Confirm
@@ -51,62 +55,133 @@ func Import(ctx context.Context, c ClaimConfig, claim string, r io.Reader) error
 	return err
 }
 
+// RestoredClaims is the result of Claims.
+type RestoredClaims struct {
+	archive.Index
+	// Only has the restored paths of each volume that was not restored as a whole. They are none if the backup has no
+	// path of the application in that volume.
+	Only map[string][]string
+}
+
 // Claims fills claims from a backup with volumes, and creates the claims that a running node lacks.
 // It stops the applications that use them for as long as it must. No other pod may use their directories.
-// claims may include the paths of host directories. It returns the backup's index.
-func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) (archive.Index, error) {
+// claims may include the paths of host directories and files. The result has the backup's index even after an error.
+func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) (RestoredClaims, error) {
 	source.KeyFile = cmp.Or(source.KeyFile, archive.KeyFileOf(c.Instance.Root))
-	backup, err := source.openAll()
+	r, err := source.openAll()
 	if err != nil {
-		return archive.Index{}, err
+		return RestoredClaims{}, err
 	}
-	defer backup.Close()
-	if err := c.checkHas(backup.Index, claims); err != nil {
-		return backup.Index, err
-	}
-	if c.Review != nil {
-		if err := c.Review(ctx, backup.Index); err != nil {
-			return backup.Index, err
-		}
-	}
-	if err := backup.VerifyAhead(ctx, c.Progress); err != nil {
-		return backup.Index, err
-	}
-	// The verification may have found that the backup omits more claims than its index says.
-	if err := c.checkHas(backup.Index, claims); err != nil {
-		return backup.Index, err
-	}
-	if err := backup.SkipFiles(); err != nil {
-		return backup.Index, err
+	defer r.Close()
+	if err := c.readUpToVolumes(ctx, r, claims); err != nil {
+		return RestoredClaims{Index: r.Index}, err
 	}
 
-	data := source.data(backup, archive.Selection{Only: claims}, c.Progress)
-	defer data.Close()
-	f := filling{
-		ClaimConfig: c,
-		source:      data,
-		backups:     source.backups(),
-		isRestore:   true,
-		retainOld:   source.Partial,
-		unverified:  !backup.Verified,
-	}
-	for _, v := range backup.Volumes {
-		if slices.Contains(claims, v.Claim) {
-			f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, data: backup.Target(v)})
-		}
-	}
-	for _, p := range backup.Parts {
-		if source.remote != nil && p.IsHostPath() && slices.Contains(claims, p.Name) {
-			f.claims = append(f.claims, fillingClaim{name: p.Name, data: backup.Target(p.Volume)})
-		}
-	}
-	f.hostDirs = backup.HostDirectories()
+	backup := &openBackup{Reader: r, data: source.data(r, archive.Selection{Only: claims}, c.Progress)}
+	defer backup.data.Close()
+	f := filling{ClaimConfig: c, source: backup.data, backup: backup, backups: source.backups(), isRestore: true, retainOld: source.Partial}
+	f.hostDirs = r.HostDirectories()
 	for _, name := range c.Exclude {
 		if filepath.IsAbs(name) {
 			f.hostDirs = append(f.hostDirs, claimdata.HostDirectory(name))
 		}
 	}
-	return backup.Index, f.withExcludeHint(f.run(ctx))
+
+	done := RestoredClaims{Index: r.Index, Only: map[string][]string{}}
+	for _, v := range r.AllVolumes() {
+		if !slices.Contains(claims, v.Claim) {
+			continue
+		}
+		target, isInBackup, err := f.target(ctx, v)
+		if err != nil {
+			return done, fmt.Errorf("%s: %w", v.Label(), err)
+		}
+		if !isInBackup {
+			done.Only[v.Claim] = nil
+			continue
+		}
+		f.claims = append(f.claims, fillingClaim{name: v.Claim, spec: &v.Spec, data: target})
+	}
+	if len(f.claims) == 0 {
+		return done, errors.New("the backup has none of the application's data: select another backup")
+	}
+
+	err = f.run(ctx)
+	if backup.plan != nil {
+		selected := selectedPaths{}
+		selected.restrict(backup.plan)
+		maps.Copy(done.Only, selected)
+	}
+	return done, f.withExcludeHint(err)
+}
+
+// readUpToVolumes checks that a backup can serve the restore, and reads what precedes its volumes.
+func (c ClaimConfig) readUpToVolumes(ctx context.Context, r *archive.Reader, claims []string) error {
+	if err := c.checkHas(r.Index, claims); err != nil {
+		return err
+	}
+	if c.Review != nil {
+		if err := c.Review(ctx, r.Index); err != nil {
+			return err
+		}
+	}
+	for claim, only := range c.Data.Only {
+		r.Select(claim, only)
+	}
+	if err := r.VerifyAhead(ctx, c.Progress); err != nil {
+		return err
+	}
+	// The verification may have found that the backup omits more claims than its index says.
+	if err := c.checkHas(r.Index, claims); err != nil {
+		return err
+	}
+	return r.SkipFiles()
+}
+
+// target returns what a restore replaces of a backup's volume, unless the backup has none of those paths.
+func (f filling) target(ctx context.Context, v *claimdata.Volume) (_ claimdata.Target, isInBackup bool, _ error) {
+	target := f.backup.Target(v)
+	target.Foreign = f.Data.Foreign[v.Claim]
+	only := f.Data.Only[v.Claim]
+	if len(only) == 0 {
+		return target, true, nil
+	}
+
+	found, usage, err := f.backup.data.measure(ctx, v.Claim, only)
+	if err != nil {
+		return target, false, err
+	}
+	var missing []string
+	for _, path := range only {
+		if slices.Contains(found, path) {
+			target.Only = append(target.Only, path)
+		} else {
+			missing = append(missing, path)
+		}
+	}
+	if len(missing) > 0 {
+		f.Progress.Step(claimdata.MissingNote(v.Claim, missing))
+	}
+	target.OnlyNeed = usage
+	return target, len(target.Only) > 0, nil
+}
+
+// An openBackup is the backup that a filling reads.
+type openBackup struct {
+	*archive.Reader
+	data backupSource
+	// plan is the last plan that prepare has accepted.
+	plan *claimdata.Plan
+}
+
+// prepare makes the backup provide the data of a plan, or returns why it cannot.
+func (b *openBackup) prepare(plan *claimdata.Plan) error {
+	if err := checkStream(b.Reader, plan); err != nil {
+		return err
+	}
+	b.data.restrict(plan)
+	b.plan = plan
+	return nil
 }
 
 // checkHas returns an error unless a backup has the claims that the restore needs.
@@ -139,10 +214,10 @@ func errNotInBackup(index archive.Index, claim string) error {
 		}
 	}
 	if filepath.IsAbs(claim) && len(index.Parts) == 0 {
-		return fmt.Errorf(`the backup lacks directory %s; "holdfast backup-file verify FILE" shows the volumes of a backup file`, claim)
+		return fmt.Errorf(`the backup lacks directory or file %s; "holdfast backup-file verify FILE" shows the volumes of a backup file`, claim)
 	}
 	if filepath.IsAbs(claim) {
-		return fmt.Errorf(`the backup lacks directory %s; "holdfast restore --list -o wide" shows the directories of scheduled backups`, claim)
+		return fmt.Errorf(`the backup lacks directory or file %s; "holdfast restore --list -o wide" shows the volumes of scheduled backups`, claim)
 	}
 	if len(index.Volumes) == 0 {
 		return errors.New(`the backup contains the data of no claim; only "holdfast backup --volumes FILE" includes it`)
@@ -159,9 +234,10 @@ func errNotInBackup(index archive.Index, claim string) error {
 type filling struct {
 	ClaimConfig
 	claims []fillingClaim // in the order of the source
-	// Either source or undo has the new data.
+	// Either source or undo has the new data. backup is set if source is a backup.
 	source dataSource
 	undo   *claimdata.Undo
+	backup *openBackup
 	// hostDirs are the host directories of the backup and of Exclude. One that is not restored is left unchanged,
 	// even inside a volume that is restored.
 	hostDirs []*claimdata.Volume
@@ -169,8 +245,6 @@ type filling struct {
 	backups []string
 	// isRestore indicates a restore or an undo, which stops applications and is recorded while it is unfinished.
 	isRestore bool
-	// unverified indicates that the source is a backup whose checksum is known only at its end.
-	unverified bool
 	// retainOld and ignoreOwnPods are as in [claimdata.PlanOptions].
 	retainOld     bool
 	ignoreOwnPods bool
@@ -198,15 +272,20 @@ func (f filling) run(ctx context.Context) error {
 			if f.isRestore && a.Running {
 				return f.fillApplications(ctx, a, session)
 			}
-			return f.fillUnused(ctx, a, session)
+			return f.fillUnused(ctx, a, session, nil)
 		})
 	})
 }
 
 // fillUnused fills claims that no running pod uses. Pods are excluded before a claim is bound, so that a pod
-// that waits for the claim does not start on the empty volume.
-func (f filling) fillUnused(ctx context.Context, a nodeaccess.Access, session *claimdata.Session) error {
-	return session.Exclude(ctx, f.names(), func(ctx context.Context) error { return f.fill(ctx, a, session) })
+// that waits for the claim does not start on the empty volume. Pods may use other parts of the claims in partial.
+func (f filling) fillUnused(ctx context.Context, a nodeaccess.Access, session *claimdata.Session, partial []string) error {
+	return session.Exclude(ctx, f.wholeNames(partial), func(ctx context.Context) error { return f.fill(ctx, a, session) })
+}
+
+// wholeNames returns the names of the claims that are not in partial.
+func (f filling) wholeNames(partial []string) []string {
+	return slices.DeleteFunc(f.names(), func(name string) bool { return slices.Contains(partial, name) })
 }
 
 func (f filling) fill(ctx context.Context, a nodeaccess.Access, session *claimdata.Session) error {
@@ -331,7 +410,8 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 		canBeBound := claim.spec != nil || objects.Claim(claim.name) != nil
 		switch {
 		case err == nil:
-			targets = append(targets, present.Protect(claimdata.Target{Volume: v, Need: claim.data.Need, Excluded: claim.data.Excluded}))
+			claim.data.Volume = v
+			targets = append(targets, present.Protect(claim.data))
 			continue
 		case hasNoVolume && !a.Running:
 			err = fmt.Errorf(`%w; only a running node can create a claim or its volume: start it with %q`,
@@ -343,7 +423,7 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 		return nil, nil, &claimdata.RefusedError{Claims: []string{claim.name}, Causes: []error{err}}
 	}
 
-	options := claimdata.PlanOptions{Conflict: claimdata.Reject, RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods, Unchanged: f.Exclude}
+	options := claimdata.PlanOptions{RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods, Unchanged: f.Exclude, Application: f.Application}
 	if f.Overwrite {
 		options.Conflict = claimdata.Overwrite
 	}
@@ -351,8 +431,8 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 	if hasData, ok := errors.AsType[*claimdata.HasDataError](err); ok {
 		return nil, nil, fmt.Errorf("%w: give --overwrite to replace it", hasData)
 	}
-	if err == nil && plan.Early && f.unverified {
-		return nil, nil, errMustVerify
+	if err == nil && f.backup != nil {
+		err = f.backup.prepare(plan)
 	}
 	if err == nil && f.isRestore && a.Running {
 		f.noteInnerVolumes(ctx, plan, objects)

@@ -184,6 +184,7 @@ func (r *remote) name() string {
 // [claimdata.Extractor].
 type remoteSource struct {
 	*remote
+	selectedPaths
 	index    archive.Index
 	partial  bool // see [Source.Partial]
 	progress claimdata.Progress
@@ -194,13 +195,45 @@ type remoteSource struct {
 
 func (s *remoteSource) Top(claim string) claimdata.Attributes { return *s.index.Part(claim).Volume.Top }
 
+func (s *remoteSource) measure(ctx context.Context, claim string, only []string) (found []string, usage claimdata.Usage, _ error) {
+	part := s.index.Part(claim)
+	if part.Volume.Kind == claimdata.Block {
+		return only, usage, nil
+	}
+	inodes := sets.New[uint64]()
+	err := s.restic.List(ctx, part.ResticSnapshot, pathsIn(part, only), func(node restic.Node) {
+		if relative := strings.TrimPrefix(node.Path, part.Path()+"/"); slices.Contains(only, relative) {
+			found = append(found, relative)
+		}
+		if inodes.Has(node.Inode) {
+			node.Size = 0 // It is a hard link.
+		}
+		inodes.Insert(node.Inode)
+		usage.Add(node.Size, node.Type == "dir")
+	})
+	// restic's sizes include holes.
+	usage.Space = min(usage.Space, s.index.Target(part.Volume).Need.Space)
+	return found, usage, err
+}
+
+// pathsIn returns where some relative paths of a part are in its restic snapshot. Without any, it returns the part's own path.
+func pathsIn(part *archive.Part, only []string) (paths []string) {
+	if len(only) == 0 {
+		return []string{part.Path()}
+	}
+	for _, relative := range only {
+		paths = append(paths, part.Path()+"/"+relative)
+	}
+	return paths
+}
+
 func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress func(int64)) error {
 	s.progress.Step(claim + ": restoring its data")
 	part := s.index.Part(claim)
 	if err := s.checkUnrepaired(ctx, part); err != nil {
 		return err
 	}
-	err := s.restic.Restore(ctx, restic.Restore{Snapshot: part.ResticSnapshot, Path: part.Path(), Target: dir, Progress: progress})
+	err := s.restic.Restore(ctx, restic.Restore{Snapshot: part.ResticSnapshot, Path: part.Path(), Target: dir, Only: s.selectedPaths[claim], Progress: progress})
 	if unreadable, ok := errors.AsType[*restic.UnreadableError](err); ok {
 		return s.salvage(claim, dir, unreadable)
 	}
@@ -244,7 +277,7 @@ func (s *remoteSource) verify(ctx context.Context, claim string) error {
 		err = s.dump(ctx, part, progressWriter{s.progress})
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", claimdata.Describe(claim), err)
+		return fmt.Errorf("%s: %w", part.Volume.Label(), err)
 	}
 	return nil
 }

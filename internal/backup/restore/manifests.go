@@ -182,7 +182,7 @@ func (r *restoration) missingMounts(readOnly []string, plan *claimdata.Plan) []s
 	return slices.DeleteFunc(slices.Clone(readOnly), func(path string) bool {
 		return exists(path) || slices.ContainsFunc(r.places.All(r.throughLinks(path)), func(place string) bool {
 			isEdited := slices.ContainsFunc(r.manifests.Edits, func(e inplace.Edit) bool { return fspath.Within(string(e.Path), place) })
-			return exists(place) || isEdited || plan.Affects(place)
+			return exists(place) || isEdited || plan.Affects(place, "")
 		})
 	})
 }

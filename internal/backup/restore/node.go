@@ -390,8 +390,8 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	if err != nil {
 		return nil, err
 	}
-	if plan.Early && !r.backup.Verified {
-		return nil, errMustVerify
+	if err := checkStream(r.backup, plan); err != nil {
+		return nil, err
 	}
 	r.done.Retained = slices.DeleteFunc(plan.Claims(claimdata.Leave), filepath.IsAbs)
 	r.done.ReplacedHostPaths = slices.DeleteFunc(plan.Claims(claimdata.Replace), coverage.IsClaim)

@@ -91,9 +91,14 @@ func (s *remoteSource) checkUnrepaired(ctx context.Context, part *archive.Part) 
 	return s.accept(part, fmt.Errorf(`"restic repair snapshots" has cut %sB out of the files that it named then`, units.Size(lost)))
 }
 
-// dump writes a part to w, up to its first damage.
+// dump writes a part, or its selected paths, to w, up to its first damage.
 func (s *remoteSource) dump(ctx context.Context, part *archive.Part, w io.Writer) error {
-	err := s.restic.Dump(ctx, part.ResticSnapshot, part.Path(), w)
+	var err error
+	for _, path := range pathsIn(part, s.selectedPaths[part.Name]) {
+		if err = s.restic.Dump(ctx, part.ResticSnapshot, path, w); err != nil {
+			break
+		}
+	}
 	if failure, ok := errors.AsType[*restic.Error](err); ok && failure.Cause == nil && !restic.IsTarFailure(err) {
 		s.noteDamage(part.Name, err)
 		return s.accept(part, err)

@@ -31,11 +31,12 @@ func Undo(ctx context.Context, c ClaimConfig, selection archive.Selection, accep
 	if err != nil {
 		return Undone{}, err
 	}
-	undo, err := gate.LastRestore(selection.Has)
+	undo, err := gate.LastRestore(c.Application, selection.Has)
 	if err != nil {
 		return Undone{}, err
 	}
 	undo.AcceptChanged = acceptChanged
+	undo.Foreign = c.Data.Foreign
 	f := filling{ClaimConfig: c, isRestore: true, undo: undo}
 	for _, name := range undo.Claims() {
 		f.claims = append(f.claims, fillingClaim{name: name})
@@ -55,7 +56,7 @@ func Undo(ctx context.Context, c ClaimConfig, selection archive.Selection, accep
 	if err := undo.Finish(); err != nil {
 		return done, err
 	}
-	if earlier, err := gate.LastRestore(selection.Has); err == nil && !earlier.LacksData() {
+	if earlier, err := gate.LastRestore(c.Application, selection.Has); err == nil && !earlier.LacksData() {
 		done.Earlier = earlier.Time()
 	}
 	return done, nil

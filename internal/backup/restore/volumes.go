@@ -1,9 +1,11 @@
 package restore
 
 import (
+	"archive/tar"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
@@ -69,36 +71,115 @@ type dataSource interface {
 	Close()
 }
 
+// A backupSource is the dataSource of a backup, which can provide some paths of a volume without the others.
+type backupSource interface {
+	dataSource
+	// measure returns those of some paths that the backup has in a volume, and what they occupy. If that is not known
+	// yet, it returns all paths, and no usage.
+	measure(ctx context.Context, claim string, only []string) (found []string, _ claimdata.Usage, _ error)
+	// restrict makes the source provide only the paths that a plan replaces.
+	restrict(plan *claimdata.Plan)
+}
+
+// selectedPaths implements the method restrict of a backupSource. It has the paths of each volume that is restricted.
+type selectedPaths map[string][]string
+
+func (s selectedPaths) restrict(plan *claimdata.Plan) {
+	clear(s)
+	for _, c := range plan.Changes {
+		if len(c.Only) > 0 && c.Volume.Kind != claimdata.File {
+			s[c.Volume.Claim] = c.Only
+		}
+	}
+}
+
 // data returns the source of the data of the volumes: the repository, or the rest of the archive that r
 // reads.
-func (s Source) data(r *archive.Reader, claims archive.Selection, progress claimdata.Progress) dataSource {
+func (s Source) data(r *archive.Reader, claims archive.Selection, progress claimdata.Progress) backupSource {
 	if s.remote != nil {
 		noteOlderParts(r.Index, claims, progress)
-		return &remoteSource{remote: s.remote, index: r.Index, partial: s.Partial, progress: progress}
+		return &remoteSource{remote: s.remote, selectedPaths: selectedPaths{}, index: r.Index, partial: s.Partial, progress: progress}
 	}
-	return &volumeSource{backup: r, progress: progress}
+	return &volumeSource{selectedPaths: selectedPaths{}, backup: r, current: r, progress: progress}
+}
+
+// checkStream returns an error if a backup is a stream that cannot serve a plan. A stream is read only once, and its
+// checksum is known only at its end.
+func checkStream(backup *archive.Reader, plan *claimdata.Plan) error {
+	if backup.Verified {
+		return nil
+	}
+	if plan.Early {
+		return errMustVerify
+	}
+	readers := map[*claimdata.Volume]string{}
+	for _, claim := range filledClaims(plan) {
+		stored, _ := backup.Stored(claim)
+		if first := readers[stored]; stored != nil && first != "" {
+			return fmt.Errorf("%s and %s are stored as one tree, and must be written separately, but %w", first, claim, archive.ErrStream)
+		}
+		readers[stored] = claim
+	}
+	return nil
 }
 
 // A volumeSource reads the volumes of a backup whose files have been read. It implements
 // [claimdata.Source].
 type volumeSource struct {
+	selectedPaths
 	backup   *archive.Reader
 	progress claimdata.Progress
-	next     int // the index of the first volume that has not been read
+	// current is backup, or a later reading of it. next is the index of the first volume that it has not read.
+	current *archive.Reader
+	next    int
+}
+
+func (s *volumeSource) measure(_ context.Context, claim string, only []string) ([]string, claimdata.Usage, error) {
+	if !s.backup.Verified {
+		return only, claimdata.Usage{}, nil
+	}
+	filter := s.backup.Filter(claim, true)
+	return filter.Found, filter.Usage, nil
 }
 
 func (s *volumeSource) Volume(ctx context.Context, claim string) (claimdata.Stream, error) {
-	for s.next < len(s.backup.Volumes) {
-		if v := s.backup.Volumes[s.next]; v.Claim == claim {
-			s.next++
-			s.progress.Step(claim + ": restoring its data")
-			return s.backup.EntriesOf(v), nil
+	stored, _ := s.backup.Stored(claim)
+	position := slices.Index(s.backup.Volumes, stored)
+	if position < 0 {
+		return nil, fmt.Errorf("%w: it has no data of %s", archive.ErrDamaged, claim)
+	}
+	if position < s.next {
+		again, err := s.backup.Again()
+		if err != nil {
+			return nil, err
 		}
+		s.Close()
+		s.current, s.next = again, 0
+	}
+	for s.next < position {
 		if err := s.skip(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%w: it has no data of claim %s", archive.ErrDamaged, claim)
+
+	s.next++
+	s.progress.Step(claim + ": restoring its data")
+	entries := s.current.EntriesOf(stored)
+	if filter := s.backup.Filter(claim, len(s.selectedPaths[claim]) > 0); filter != nil {
+		return filteredStream{filter.Apply(entries)}, nil
+	}
+	return entries, nil
+}
+
+// A filteredStream adds the remedy to the error of a filter that has not learned from a first reading.
+type filteredStream struct{ claimdata.Stream }
+
+func (s filteredStream) Next() (*tar.Header, error) {
+	h, err := s.Stream.Next()
+	if errors.Is(err, claimdata.ErrLinkedOutside) {
+		return nil, fmt.Errorf("%w, and %w", err, archive.ErrStream)
+	}
+	return h, err
 }
 
 func (s *volumeSource) Finish(ctx context.Context) error {
@@ -116,13 +197,16 @@ func (s *volumeSource) Finish(ctx context.Context) error {
 // Verify does nothing, because VerifyAhead and Finish check the archive.
 func (*volumeSource) Verify(context.Context, []string) error { return nil }
 
-// Close does nothing, because the reader owns the archive.
-func (*volumeSource) Close() {}
+// Close ends a later reading. The caller owns the first.
+func (s *volumeSource) Close() {
+	if s.current != s.backup {
+		s.current.Close()
+	}
+}
 
 func (s *volumeSource) skip(ctx context.Context) error {
 	v := s.backup.Volumes[s.next]
 	s.next++
 	s.progress.Begin(v.Claim+" (skipping)", v.Bytes)
-	_, err := s.backup.SkipVolume(ctx, v, s.progress)
-	return err
+	return s.current.SkipVolume(ctx, v, s.progress)
 }

@@ -175,6 +175,7 @@ func (r volumeRepository) Upload(ctx context.Context, data claimdata.Upload) (st
 		InUse:    data.Pass == claimdata.Live,
 		Omit:     data.Omit,
 		Skip:     data.Internal,
+		Only:     data.Only,
 		Progress: data.Progress,
 	}
 	if data.Device != nil {

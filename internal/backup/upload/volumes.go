@@ -242,7 +242,7 @@ func (u *volumeUpload) groups(ctx context.Context, volumes []*claimdata.Volume) 
 			u.Progress.Step(fmt.Sprintf("Warning: cannot list the applications, so only the volumes of each pod are of one instant: %v", err))
 		}
 		for _, app := range apps {
-			own := coverage.OfApplication(app, apps).Own
+			own := coverage.RelatedVolumes(app, apps)
 			related = append(related, own)
 			for _, name := range own {
 				if o := u.outcomes[name]; o != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,8 +48,8 @@ type restoreFlags struct {
 	confirm restore.Confirm
 	// ask is nil if no operator is asked before the restore of a part of an application.
 	ask func(ctx context.Context, question string) error
-	// shared has the directories of the application that the restore leaves to another one.
-	shared []string
+	// data is what --application selects.
+	data coverage.ApplicationData
 	// wouldErase indicates that a dry run has found an erasure.
 	wouldErase bool
 }
@@ -211,14 +210,13 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selec
 	if err != nil {
 		return s, err
 	}
-	var foreign []string
 	if cmd.Flags().Changed("application") {
-		data, err := f.applicationData(cmd, g)
+		f.data, err = f.applicationData(cmd, g)
 		if err != nil {
 			return s, fmt.Errorf("--application: %w", err)
 		}
-		s.Only, foreign = data.Own, data.Foreign
-		s.Except = slices.DeleteFunc(s.Except, func(name string) bool { return data.Shared[name] != "" })
+		s.Only = slices.Clone(f.data.Own)
+		s.Except = slices.DeleteFunc(s.Except, f.isShared)
 	}
 	if len(s.Only) == 0 {
 		return s, nil
@@ -233,11 +231,10 @@ func (f *restoreFlags) selection(cmd *cobra.Command, g *global) (s archive.Selec
 	if len(s.Only) == 0 {
 		return s, errors.New("--exclude-claim leaves nothing to restore")
 	}
-	s.Except = append(s.Except, foreign...)
 	return s, nil
 }
 
-// applicationData returns what --application selects, and names the directories that it leaves to other applications.
+// applicationData returns what --application selects, and names the places that it leaves to other applications.
 func (f *restoreFlags) applicationData(cmd *cobra.Command, g *global) (data coverage.ApplicationData, _ error) {
 	in, err := g.open()
 	if err != nil {
@@ -247,15 +244,19 @@ func (f *restoreFlags) applicationData(cmd *cobra.Command, g *global) (data cove
 	if err != nil {
 		return data, err
 	}
-	f.shared = slices.Sorted(maps.Keys(data.Shared))
-	for _, dir := range f.shared {
+	for _, p := range data.Shared {
 		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%s is left out, because application %s uses it too. To select it, use %s\n",
-			dir, data.Shared[dir], shellword.Line{}.Flag("--claim", dir))
+			p, p.Application, shellword.Line{}.Flag("--claim", p.Volume))
 	}
 	if len(data.Own) == 0 {
 		return data, fmt.Errorf("application %s has neither claims nor host directories of its own", f.application)
 	}
 	return data, nil
+}
+
+// isShared reports whether the restore of an application leaves all of a volume to other applications.
+func (f *restoreFlags) isShared(volume string) bool {
+	return !slices.Contains(f.data.Own, volume) && slices.ContainsFunc(f.data.Shared, func(p coverage.SharedPlace) bool { return p.Volume == volume })
 }
 
 // checkExclusion accepts one of the selected volumes, or an existing path inside a selected host directory.
@@ -388,7 +389,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		restoreCommand = in.RestoreCommand().Arg(source.File)
 	}
 	for _, left := range done.LeftHostPaths {
-		out.Step(fmt.Sprintf("Not restored: the host directory %s: %v", left.Name, left.Cause))
+		out.Step(fmt.Sprintf("Not restored: the host %s: %v", left.Volume.Label(), left.Cause))
 		out.Step("  To restore it: " + cmp.Or(restoreCommand, in.RestoreCommand().Arg("FILE")).Flag("--claim", left.Name).Flag("--overwrite").String())
 		if f.repository.isSet() {
 			out.Step("  To copy its files elsewhere: " + f.repository.copyVolumeCommand(in, left.Part).String())
@@ -412,7 +413,7 @@ func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(contex
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	return run(ctx, restore.ClaimConfig{Instance: in, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
+	return run(ctx, restore.ClaimConfig{Instance: in, Application: f.application, Data: f.data, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
 }
 
 func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfig, source restore.Source, selection archive.Selection) error {
@@ -426,12 +427,12 @@ func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfi
 			return f.reviewApplication(ctx, cfg, index, selection)
 		}
 	}
-	index, err := restore.Claims(ctx, cfg, claims, source)
+	done, err := restore.Claims(ctx, cfg, claims, source)
 	if err != nil {
-		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), f.withLinkHint(err, cfg.Instance, index))
+		return fmt.Errorf("restore %s: %w", strings.Join(claims, ", "), f.withLinkHint(err, cfg.Instance, done.Index))
 	}
 
-	for _, line := range f.claimResults(index, claims) {
+	for _, line := range f.claimResults(done, claims) {
 		out.Step(line)
 	}
 	if f.dryRun {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/catalog"
+	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -69,14 +70,19 @@ func TestResultsOfRestore(t *testing.T) {
 		return archive.Part{Name: name, Time: at.Add(-lead), Volume: claimdata.HostDirectory(name)}
 	}
 	index := archive.Index{Parts: []archive.Part{part("/db", 3*time.Second), part("/films", 70*time.Minute), part("/other", time.Hour)}}
-	f := restoreFlags{repository: repositoryFlags{selectedTime: at}, shared: []string{"/downloads"}}
+	index.Volumes = []*claimdata.Volume{claimdata.HostFile("/app.json"), {Claim: "shop/config"}, {Claim: "shop/later"}}
+	done := restore.RestoredClaims{Index: index, Only: map[string][]string{"shop/config": {"shop"}, "shop/later": nil}}
+	f := restoreFlags{repository: repositoryFlags{selectedTime: at}, data: coverage.ApplicationData{Shared: []coverage.SharedPlace{{Volume: "/downloads"}}}}
 	want := []string{
 		"Directory /db is restored, as of the backup of 2027-01-05 11:55:08.",
 		"Directory /films is restored, as of 2027-01-05 10:45:08, from the backup of 2027-01-05 11:55:08.",
 		"Not restored: /new, which retains its present data.",
+		"File /app.json is restored, as of the backup of 2027-01-05 11:55:08.",
+		"The part shop of claim shop/config is restored, as of the backup of 2027-01-05 11:55:08.",
+		"Not restored: shop/later, which retains its present data.",
 		"Not restored: /downloads, which retains its present data.",
 	}
-	if diff := cmp.Diff(want, f.claimResults(index, []string{"/db", "/db/inner", "/films", "/new"})); diff != "" {
+	if diff := cmp.Diff(want, f.claimResults(done, []string{"/db", "/db/inner", "/films", "/new", "/app.json", "shop/config", "shop/later"})); diff != "" {
 		t.Error(diff)
 	}
 	want = []string{"The data of /films is as of 2027-01-05 10:45:08, from the backup of 2027-01-05 11:55:08."}

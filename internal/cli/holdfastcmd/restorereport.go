@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
@@ -51,18 +52,19 @@ func (f *restoreFlags) olderData(index archive.Index, selection archive.Selectio
 }
 
 // claimResults says what the restore of some claims and host directories has done with each of them.
-func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines []string) {
+func (f *restoreFlags) claimResults(done restore.RestoredClaims, claims []string) (lines []string) {
+	index := done.Index
 	for _, omission := range index.Missing() {
 		if slices.Contains(claims, omission.Claim) && index.Has(omission.Claim) {
 			lines = append(lines, "Not in the backup: "+omission.String())
 		}
 	}
 	for _, claim := range claims {
-		subject := "Claim " + claim
-		if filepath.IsAbs(claim) {
-			subject = "Directory " + claim
-		}
+		only, isPartial := done.Only[claim]
+		subject := subjectOf(index, claim, only)
 		switch {
+		case isPartial && len(only) == 0:
+			lines = append(lines, "Not restored: "+claim+", which retains its present data.")
 		case index.Has(claim) && f.dryRun:
 			lines = append(lines, subject+" would be "+f.originOf(index, claim)+".")
 		case index.Has(claim):
@@ -71,10 +73,24 @@ func (f *restoreFlags) claimResults(index archive.Index, claims []string) (lines
 			lines = append(lines, "Not restored: "+claim+", which retains its present data.")
 		}
 	}
-	for _, dir := range f.shared {
-		lines = append(lines, "Not restored: "+dir+", which retains its present data.")
+	for _, p := range f.data.Shared {
+		lines = append(lines, "Not restored: "+p.String()+", which retains its present data.")
 	}
 	return lines
+}
+
+// subjectOf names a volume of a backup, or some paths in it, at the start of a sentence.
+func subjectOf(index archive.Index, name string, only []string) string {
+	label := claimdata.Describe(name)
+	for _, v := range index.HostDirectories() {
+		if v.Claim == name {
+			label = v.Label()
+		}
+	}
+	if len(only) > 0 {
+		return fmt.Sprintf("The part %s of %s", strings.Join(only, ", "), label)
+	}
+	return strings.ToUpper(label[:1]) + label[1:]
 }
 
 // isLeftOut reports whether the restore of the selected volumes replaces a volume neither by itself nor as a part of
@@ -90,7 +106,7 @@ func isLeftOut(index archive.Index, name string, selected []string) bool {
 // another name, the operator probably expects that too, and is asked whether to go on.
 func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimConfig, index archive.Index, selection archive.Selection) error {
 	leftOut := slices.DeleteFunc(slices.Clone(selection.Only), func(name string) bool { return !isLeftOut(index, name, selection.Only) })
-	if len(leftOut)+len(f.shared) == 0 {
+	if len(leftOut)+len(f.data.Shared) == 0 {
 		return nil
 	}
 	out := cfg.Progress
@@ -98,15 +114,15 @@ func (f *restoreFlags) reviewApplication(ctx context.Context, cfg restore.ClaimC
 	for _, name := range leftOut {
 		out.Step("  " + whyLeftOut(index, name))
 	}
-	for _, dir := range f.shared {
-		out.Step("  " + dir + " is shared with another application.")
+	for _, p := range f.data.Shared {
+		out.Step("  " + p.String() + " is shared with another application.")
 	}
 
 	former := slices.DeleteFunc(slices.Clone(index.Parts), func(p archive.Part) bool {
-		return p.Application != f.application || slices.Contains(selection.Only, p.Name) || slices.Contains(slices.Concat(selection.Except, f.shared), p.Name)
+		return p.Application != f.application || slices.Contains(selection.Only, p.Name) || slices.Contains(selection.Except, p.Name) || f.isShared(p.Name)
 	})
 	for _, p := range former {
-		out.Step("  The backup has the application's former " + claimdata.Describe(p.Name) + ", which is not restored.")
+		out.Step("  The backup has the application's former " + p.Volume.Label() + ", which is not restored.")
 		out.Step("  To copy its files into a new directory: " + f.repository.copyVolumeCommand(cfg.Instance, p).String())
 	}
 	if len(former) == 0 || f.ask == nil {

@@ -22,6 +22,9 @@ type Mount struct {
 	// Path is the clean path in the container.
 	Path    string
 	SubPath string
+	// FixedSubPath is the clean SubPath, or the directory before the first variable of a subPathExpr. It is "" for the
+	// top of the volume.
+	FixedSubPath string
 	// PerPod is set for a subPathExpr, which usually gives each pod its own part of Location.
 	PerPod bool
 	// Location includes SubPath. It is empty unless the mount is data: a claim, a network volume, or a host
@@ -76,12 +79,20 @@ func mountsOf(volumes map[string]*source, c *corev1.Container, isInit bool) []Mo
 		if s, ok := volumes[use.Name]; ok {
 			mounts = append(mounts, Mount{
 				Container: c, Init: isInit, Volume: s.volume,
-				Path: path.Clean(use.MountPath), SubPath: use.SubPath, PerPod: use.SubPathExpr != "",
+				Path: path.Clean(use.MountPath), SubPath: use.SubPath, FixedSubPath: fixedSubPath(use), PerPod: use.SubPathExpr != "",
 				Writable: !s.readOnly && !use.ReadOnly,
 			})
 		}
 	}
 	return mounts
+}
+
+func fixedSubPath(m corev1.VolumeMount) string {
+	fixed, _, hasVariable := strings.Cut(m.SubPathExpr, "$(")
+	if hasVariable {
+		fixed = path.Dir(fixed)
+	}
+	return strings.TrimPrefix(path.Join("/", m.SubPath, fixed), "/")
 }
 
 // PathBytes estimates the total length of the locations of a pod's mounts. Each repeats the source of its volume, so

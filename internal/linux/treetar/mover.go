@@ -12,16 +12,17 @@ import (
 )
 
 // A mover moves the content of a tree between its top and its stage, around the foreign paths. The
-// directories that lead to those paths stay where they are, and their content is moved instead.
+// ancestors, which lead to those paths or to [Tree.Only], stay where they are, and their content is moved instead.
 type mover struct {
 	root    *os.Root
 	foreign []string
+	only    part
 	// stage is the name of the stage, or "" if nothing is moved.
 	stage string
 }
 
 func newMover(root *os.Root, tree Tree, stage string) mover {
-	return mover{root: root, foreign: slices.Concat(tree.Foreign, tree.Internal), stage: stage}
+	return mover{root: root, foreign: slices.Concat(tree.Foreign, tree.Internal), only: tree.Only, stage: stage}
 }
 
 // inStage returns the path of a file in the stage, relative to the top of the tree.
@@ -32,12 +33,16 @@ func (m mover) isForeign(name string) bool {
 	return name == m.stage || slices.Contains(m.foreign, name)
 }
 
-// foreignAncestorsIn returns the names of the subdirectories of dir that lead to a foreign path. dir
-// is relative to the top of the tree.
-func (m mover) foreignAncestorsIn(dir string) (names []string) {
+// ancestorsIn returns the names of the ancestors in dir, which is relative to the top of the tree.
+func (m mover) ancestorsIn(dir string) (names []string) {
+	for _, name := range m.only.namesIn(dir) {
+		if child := path.Join(dir, name); m.only.isParent(child) && !m.isForeign(child) {
+			names = append(names, name)
+		}
+	}
 	for _, foreign := range m.foreign {
 		for ancestor := path.Dir(foreign); ancestor != "." && ancestor != "/"; ancestor = path.Dir(ancestor) {
-			if path.Dir(ancestor) != dir || m.isForeign(ancestor) {
+			if path.Dir(ancestor) != dir || m.isForeign(ancestor) || !m.only.covers(ancestor) {
 				continue
 			}
 			if name := path.Base(ancestor); !slices.Contains(names, name) {
@@ -71,7 +76,7 @@ func (m mover) moveAll(from, to, dir string) error {
 		}
 	}
 
-	for _, name := range m.foreignAncestorsIn(dir) {
+	for _, name := range m.ancestorsIn(dir) {
 		if err := m.moveAncestor(path.Join(from, name), path.Join(to, name), path.Join(dir, name)); err != nil {
 			return err
 		}
@@ -79,12 +84,18 @@ func (m mover) moveAll(from, to, dir string) error {
 	return inDir(m.root, to, (*os.File).Sync)
 }
 
-// moveAncestor is moveAll for a directory that leads to a foreign path, and that may be missing on
-// either side.
+// moveAncestor is moveAll for an ancestor, which may be missing on either side.
 func (m mover) moveAncestor(from, to, dir string) error {
 	if !m.isDir(from) {
 		return nil
 	}
+	if m.only.isParent(dir) {
+		if err := m.ensureParent(to, from); err != nil {
+			return err
+		}
+		return m.moveAll(from, to, dir)
+	}
+
 	attributes, err := attributesAt(m.root, from)
 	if err != nil {
 		return err
@@ -106,12 +117,17 @@ func (m mover) isDir(name string) bool {
 // isEmpty reports whether a directory of the tree contains no data.
 func (m mover) isEmpty(dir string) (bool, error) {
 	names, err := m.movableNames(dir, dir)
-	if err != nil || len(names) > 0 {
+	if err != nil || (len(names) > 0 && m.only.covers(dir)) {
 		return false, err
 	}
-	for _, name := range m.foreignAncestorsIn(dir) {
+	// Here names are paths of the part. The kubelet creates those, as empty directories or files.
+	for _, name := range append(names, m.ancestorsIn(dir)...) {
 		child := path.Join(dir, name)
-		if !m.isDir(child) {
+		info, err := m.root.Lstat(child)
+		if err != nil || !info.IsDir() {
+			if err == nil && m.only.covers(child) && info.Size() > 0 {
+				return false, nil
+			}
 			continue
 		}
 		if empty, err := m.isEmpty(child); err != nil || !empty {
@@ -124,7 +140,7 @@ func (m mover) isEmpty(dir string) (bool, error) {
 // movableNames returns a batch of the names that can be moved out of the directory at. dir is the path
 // of that content in the tree, as for moveAll. The result is empty only if no such name is left.
 func (m mover) movableNames(at, dir string) (names []string, _ error) {
-	ancestors := m.foreignAncestorsIn(dir)
+	ancestors := m.ancestorsIn(dir)
 	stays := func(name string) bool {
 		switch {
 		case m.isForeign(path.Join(dir, name)):
@@ -137,6 +153,12 @@ func (m mover) movableNames(at, dir string) (names []string, _ error) {
 			return m.isEmptyLostAndFound(name)
 		}
 	}
+	if !m.only.covers(dir) {
+		return slices.DeleteFunc(m.only.namesIn(dir), func(name string) bool {
+			return !m.only.covers(path.Join(dir, name)) || !exists(m.root, path.Join(at, name)) || stays(name)
+		}), nil
+	}
+
 	err := inDir(m.root, at, func(f *os.File) error {
 		for len(names) == 0 {
 			batch, err := f.Readdirnames(dirBatch)

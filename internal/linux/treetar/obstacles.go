@@ -45,23 +45,28 @@ func (s *Stage) CheckFrom(dir string) error {
 	}
 	defer root.Close() //nolint:errcheck // nothing is written
 
+	if err := (Tree{Dir: s.dir, Only: s.only}).CheckParents(); err != nil {
+		return err
+	}
 	for _, foreign := range s.foreign {
 		for parent := path.Dir(foreign); parent != "."; parent = path.Dir(parent) {
-			if info, err := root.Lstat(parent); err == nil && !info.IsDir() {
+			if info, err := root.Lstat(parent); err == nil && !info.IsDir() && s.only.covers(parent) {
 				return fmt.Errorf("the new data has a file or symlink at %s, where a directory must lead to %s: move or unmount %[2]s", parent, foreign)
 			}
 		}
 	}
-	return errors.Join(s.checkMovable("."), mover{root: root, foreign: s.foreign}.checkMovable("."))
+	return errors.Join(s.checkMovable("."), mover{root: root, foreign: s.foreign, only: s.only}.checkMovable("."))
 }
 
 // checkMovable returns an error if a file that a swap renames in dir has an attribute that forbids that.
 func (m mover) checkMovable(dir string) error {
-	ancestors := m.foreignAncestorsIn(dir)
-	return inDir(m.root, dir, func(f *os.File) error {
-		names, err := f.Readdirnames(0)
-		if err != nil {
-			return err
+	ancestors := m.ancestorsIn(dir)
+	return inDir(m.root, dir, func(f *os.File) (err error) {
+		names := m.only.namesIn(dir)
+		if m.only.covers(dir) {
+			if names, err = f.Readdirnames(0); err != nil {
+				return err
+			}
 		}
 		for _, name := range append(names, ".") {
 			child := path.Join(dir, name)
@@ -129,10 +134,10 @@ func (m mover) moveBack(dir string) error {
 }
 
 // move renames a file whose path in the tree is inTree. The destination exists if the tree has changed since the
-// swap was committed. The file in the tree is then set aside, unless it leads to a foreign path.
+// swap was committed. The file in the tree is then set aside, unless it is an ancestor.
 func (m mover) move(from, to, inTree string) error {
 	if exists(m.root, to) {
-		isAncestor := m.isDir(to) && slices.Contains(m.foreignAncestorsIn(path.Dir(inTree)), path.Base(inTree))
+		isAncestor := m.isDir(to) && slices.Contains(m.ancestorsIn(path.Dir(inTree)), path.Base(inTree))
 		if from == inTree || isAncestor {
 			return m.setAside(from)
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -29,6 +30,8 @@ const (
 	newDir      = "new"
 	oldDir      = "old"
 	incomingDir = "incoming"
+	// parentDir is where [mover.ensureParent] prepares a directory.
+	parentDir = "parent"
 	// foreignFile has the foreign paths of the tree, as JSON; see [Tree.Foreign].
 	foreignFile = "foreign.json"
 	// foreignLimit bounds that file.
@@ -45,7 +48,8 @@ const TrashName = ".holdfast-trash"
 var ErrBusy = errors.New("another import or restore of it is in progress")
 
 // IsEmpty reports whether a tree contains no data. What a filesystem put there does not count, nor do
-// its foreign and internal paths, or the directories that lead to them.
+// its foreign and internal paths, or the directories that lead to them. Nor does a path of [Tree.Only] that is an
+// empty file or directory.
 func IsEmpty(tree Tree) (bool, error) {
 	root, err := os.OpenRoot(tree.Dir)
 	if err != nil {
@@ -89,7 +93,11 @@ func NewStage(tree Tree, id StageID) (*Stage, error) {
 		return nil, errors.Join(err, root.Close())
 	}
 
-	err = root.WriteFile(s.inStage(id.marker()), nil, 0o600)
+	marker := id.marker()
+	if len(s.only) > 0 {
+		marker = id.partMarker()
+	}
+	err = root.WriteFile(s.inStage(marker), nil, 0o600)
 	if err == nil {
 		err = root.Mkdir(s.inStage(newDir), 0o700)
 	}
@@ -117,6 +125,9 @@ func (s *Stage) acquire() error {
 	}
 	return err
 }
+
+// Name returns the name of the stage in its tree.
+func (s *Stage) Name() string { return s.stage }
 
 // Dir returns the directory for the new content.
 func (s *Stage) Dir() string { return filepath.Join(s.dir, s.stage, newDir) }
@@ -149,7 +160,7 @@ func (s *Stage) close() error {
 
 // removeStage removes the marker last, so that Recover finds whatever a crash leaves of the stage.
 func (s *Stage) removeStage() error {
-	for _, name := range []string{incomingDir, oldDir, newDir, foreignFile} {
+	for _, name := range []string{incomingDir, oldDir, newDir, parentDir, foreignFile} {
 		if err := s.remove(s.inStage(name)); err != nil {
 			return err
 		}
@@ -239,6 +250,11 @@ func (s *Stage) begin() error {
 	if err := s.root.WriteFile(s.inStage(foreignFile), data, 0o600); err != nil {
 		return err
 	}
+	if len(s.only) > 0 {
+		if err := s.root.WriteFile(s.inStage(s.id.partMarker()), []byte(strings.Join(s.only, "\x00")+"\x00"), 0o600); err != nil {
+			return err
+		}
+	}
 	if err := unix.Syncfs(int(s.lock.Fd())); err != nil {
 		return os.NewSyscallError("syncfs", err)
 	}
@@ -276,7 +292,7 @@ func (s *Stage) moveOut() error {
 // moveIn moves the new content into place.
 func (s *Stage) moveIn() error {
 	// If the tree's trash has a name that the new content has too, the new content gets another name.
-	if namesake := s.inStage(incomingDir, TrashName); s.isForeign(TrashName) && exists(s.root, namesake) {
+	if namesake := s.inStage(incomingDir, TrashName); s.isForeign(TrashName) && s.only.covers(TrashName) && exists(s.root, namesake) {
 		if err := s.root.Rename(namesake, ConflictName()); err != nil {
 			return err
 		}
@@ -307,6 +323,8 @@ func (s *Stage) complete(rescue Rescue) error {
 		if err := s.moveIn(); err != nil {
 			return err
 		}
+	}
+	if top == incoming && s.only.covers(".") {
 		if err := setAttributesAt(s.root, ".", attributes); err != nil {
 			return err
 		}
@@ -315,7 +333,7 @@ func (s *Stage) complete(rescue Rescue) error {
 	if err := rescue(filepath.Join(s.dir, s.stage, oldDir)); err != nil {
 		return err
 	}
-	if err := s.removeCompleted(); err != nil {
+	if err := s.removeCompleted(); err != nil || !s.only.covers(".") {
 		return err
 	}
 	// Removing the stage has changed the time of the directory.
@@ -324,7 +342,7 @@ func (s *Stage) complete(rescue Rescue) error {
 
 // Recover completes or discards the replacement of a tree's content that a crash has interrupted, if the tree
 // has the stage with that ID. Afterwards the tree has all of its old content or all of its new. The error is
-// ErrBusy if the replacement is still running.
+// ErrBusy if the replacement is still running. The stage has its own record of [Tree.Only].
 func Recover(tree Tree, id StageID, rescue Rescue) error {
 	name := id.Find(tree.Dir)
 	if name == "" {
@@ -344,7 +362,9 @@ func Recover(tree Tree, id StageID, rescue Rescue) error {
 		return s.Discard()
 	}
 	s.Keep(s.recordedForeign())
-	err = s.complete(rescue)
+	if s.only, err = id.Only(tree.Dir); err == nil {
+		err = s.complete(rescue)
+	}
 	return errors.Join(err, s.close())
 }
 

@@ -4,10 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,8 +27,36 @@ type StageID string
 // NewStageID returns an ID that cannot be guessed.
 func NewStageID() StageID { return StageID(rand.Text()) }
 
-// marker returns the name of the file that identifies the stage.
+// marker returns the name of the file that identifies the stage of a whole tree.
 func (id StageID) marker() string { return "id-" + string(id) }
+
+// partMarker takes the place of marker for a tree with [Tree.Only]. Once the stage is committed, the file has those
+// paths, each followed by a zero byte. Its name differs so that no release completes the stage without reading them.
+func (id StageID) partMarker() string { return "only-" + string(id) }
+
+// Only returns the [Tree.Only] of the committed stage in dir.
+func (id StageID) Only(dir string) ([]string, error) {
+	name := filepath.Join(dir, id.Find(dir), id.partMarker())
+	file, err := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	data, err := io.ReadAll(io.LimitReader(file, foreignLimit))
+	if err != nil {
+		return nil, err
+	}
+
+	list, isComplete := strings.CutSuffix(string(data), "\x00")
+	paths := strings.Split(list, "\x00")
+	if !isComplete || slices.ContainsFunc(paths, func(path string) bool { return path == "." || !fs.ValidPath(path) }) {
+		return nil, fmt.Errorf("%s is damaged: move the files in its directory back into place, and remove that directory", name)
+	}
+	return paths, nil
+}
 
 // spareName returns the name that the stage has if StageName is taken. It does not reveal the ID.
 func (id StageID) spareName() string {
@@ -35,7 +67,7 @@ func (id StageID) spareName() string {
 func (id StageID) Find(dir string) string {
 	for _, name := range []string{StageName, id.spareName()} {
 		stage := filepath.Join(dir, name)
-		if isDir(stage) && isPresent(filepath.Join(stage, id.marker())) {
+		if isDir(stage) && (isPresent(filepath.Join(stage, id.marker())) || isPresent(filepath.Join(stage, id.partMarker()))) {
 			return name
 		}
 	}

@@ -87,6 +87,9 @@ type Tree struct {
 	Foreign []string
 	// Internal lists the paths of stages and trashes. They are like foreign files, even if they are directories.
 	Internal []string
+	// Only, if not empty, restricts the tree to some files and directories, given as clean paths below Dir. Their
+	// parents are read without their other entries, and keep their attributes when the content of the tree is replaced.
+	Only []string
 }
 
 // A walker visits a tree, each directory directly before its content.
@@ -129,6 +132,10 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	}
 
 	isDir := e.kind() == unix.S_IFDIR
+	only := part(w.tree.Only)
+	if !isDir && !only.covers(e.path) {
+		return nil
+	}
 	isMount := e.stat.Mnt_id != w.topMountID
 	if isMount && w.visitMount != nil {
 		w.visitMount(e.path)
@@ -150,6 +157,9 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 	}
 	defer dir.Close()
 
+	if !only.covers(e.path) {
+		return w.walkPresent(ctx, e, dir, only.namesIn(e.path))
+	}
 	for {
 		names, err := dir.Readdirnames(dirBatch)
 		if errors.Is(err, io.EOF) {
@@ -164,6 +174,20 @@ func (w walker) walkEntry(ctx context.Context, e *entry) error {
 			}
 		}
 	}
+}
+
+// walkPresent walks those of some names that a directory has.
+func (w walker) walkPresent(ctx context.Context, parent *entry, dir *os.File, names []string) error {
+	for _, name := range names {
+		n := node{dir, name}
+		if _, err := newEntry(n, name); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := w.walkChild(ctx, parent, n); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (w walker) walkChild(ctx context.Context, parent *entry, n node) error {

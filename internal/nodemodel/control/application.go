@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
 	"strconv"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/poddata"
@@ -60,11 +63,45 @@ type Application struct {
 	HostPaths []string `json:"hostPaths,omitempty"`
 	// HostVolumes are those of HostPaths that can store data, and all hostPath volumes with a backup annotation.
 	HostVolumes []hostvolume.Volume `json:"hostVolumes,omitempty"`
+	// Mounts say which parts of claims and hostPath volumes its containers use.
+	Mounts []Mount `json:"mounts,omitempty"`
 	// Outdated are the containers that were left running when the application changed their configuration.
 	Outdated []OutdatedConfig `json:"-"`
 
 	History []Revision `json:"history,omitempty"` // the oldest first
 	Merges  []Merge    `json:"merges,omitempty"`  // the oldest first
+}
+
+// A Mount is a use of a volume by containers.
+type Mount struct {
+	// Volume is the NAMESPACE/NAME of a claim, or the clean path of a hostPath volume.
+	Volume string `json:"volume"`
+	// SubPath is clean, or "" for the whole volume. For a subPathExpr, it is the directory before the first variable.
+	SubPath  string `json:"subPath,omitempty"`
+	Writable bool   `json:"writable,omitempty"`
+}
+
+// MountsOf returns the distinct mounts of claims and hostPath volumes in some pods of a namespace.
+func MountsOf(namespace string, specs ...*corev1.PodSpec) (mounts []Mount) {
+	seen := map[Mount]bool{}
+	for _, spec := range specs {
+		for _, m := range poddata.Mounts(namespace, spec) {
+			mount := Mount{SubPath: m.FixedSubPath, Writable: m.Writable}
+			switch {
+			case m.Volume.HostPath != nil:
+				mount.Volume = path.Clean(m.Volume.HostPath.Path)
+			case m.Volume.PersistentVolumeClaim != nil:
+				mount.Volume = namespace + "/" + m.Volume.PersistentVolumeClaim.ClaimName
+			default:
+				continue
+			}
+			if !seen[mount] {
+				seen[mount] = true
+				mounts = append(mounts, mount)
+			}
+		}
+	}
+	return mounts
 }
 
 // A Merge is the end of an application whose files have all moved into another. Its history is not retained.

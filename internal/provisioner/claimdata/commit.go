@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata/undolog"
@@ -19,6 +20,12 @@ func (p *Plan) commit(ctx context.Context, c *Change) error {
 		if err := log.SetState(c.undoes.ID, undolog.Undoing); err != nil {
 			return fmt.Errorf("record the undo: %w", err)
 		}
+	}
+
+	if !slices.Equal(c.entry.Only, c.Only) {
+		// The backup has turned out to lack a path, which the undo must leave unchanged too.
+		c.entry.Only = c.Only
+		_ = log.Edit(c.entry.ID, func(e *undolog.Entry) { e.Only = c.Only }) // begin has reported a log that cannot be written.
 	}
 
 	var err error
@@ -115,6 +122,7 @@ func (p *Plan) swapContent(c *Change) error {
 	top := c.staged.filesystem.dir
 	// The trash is looked for only now, because the commit of a volume inside this one may have created it.
 	stage.Keep(s.trashPaths(top))
+	stage.Keep(p.stagesIn(c))
 	retain := func(old string) error { return s.retain(c.entry, c.staged.filesystem.pinned(), old) }
 	if c.undoes != nil {
 		err = commitRetained(stage, *c.undoes, top, retain)
@@ -130,7 +138,7 @@ func (p *Plan) swapContent(c *Change) error {
 		return err
 	case isOnDevice:
 		return s.forgetDeviceSwap(v)
-	case v.Kind == Path:
+	case v.isHostPath():
 		return s.Disks.Accept(s.confine(v.Path))
 	case c.successor != nil:
 		return s.rename(v, c.successor)

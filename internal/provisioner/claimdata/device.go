@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -75,15 +77,22 @@ func (f filesystem) hostDirs() ([]string, error) {
 	return mountPointsOf(fspath.Real(f.mount.Name()))
 }
 
-// mountPointsOf returns the mount points of a device, whose path has no symlinks.
+// mountPointsOf returns the mount points of a device, whose path has no symlinks. It omits the mounts of subPaths.
 func mountPointsOf(device string) (dirs []string, _ error) {
 	mounts, err := diskprobe.Mounts()
 	if err != nil {
 		return nil, fmt.Errorf("read the mount table: %w", err)
 	}
+	roots := map[string][]string{}
 	for _, m := range mounts {
 		if strings.HasPrefix(m.Source, "/dev/") && fspath.Real(m.Source) == device {
-			dirs = append(dirs, m.Mountpoint)
+			roots[m.Root] = append(roots[m.Root], m.Mountpoint)
+		}
+	}
+	all := slices.Sorted(maps.Keys(roots))
+	for _, root := range all {
+		if !slices.ContainsFunc(all, func(other string) bool { return fspath.Below(root, other) }) {
+			dirs = append(dirs, roots[root]...)
 		}
 	}
 	return dirs, nil
@@ -94,7 +103,7 @@ func mountPointsOf(device string) (dirs []string, _ error) {
 // device is formatted if format is set, and otherwise appears empty.
 func openFilesystem(ctx context.Context, v *Volume, path string, format bool) (filesystem, error) {
 	// A container can put a device node in the place of a Path.
-	if v.Kind == Path || !isDevice(path) {
+	if v.isHostPath() || !isDevice(path) {
 		return filesystem{dir: path}, nil
 	}
 	fsType, err := prepareDevice(ctx, v, path, format)

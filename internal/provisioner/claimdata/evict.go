@@ -24,7 +24,9 @@ func (p *Plan) planEvictions(ctx context.Context, demands []demand, expected map
 		shortage := expected[d.disk.id] + p.session.trashReserve(d.disk) - d.disk.available
 		freed, err := p.chooseEvictions(ctx, d.change, entries, shortage)
 		if err != nil {
-			return &RefusedError{Claims: []string{d.change.Volume.Claim}, Causes: []error{err}}
+			refused := &RefusedError{}
+			refused.add(d.change.Volume, err)
+			return refused
 		}
 
 		entries = entries.Filter(func(e undolog.Entry) bool { return !d.change.evicts.Has(e.ID) })
@@ -66,7 +68,7 @@ func (p *Plan) chooseEvictions(ctx context.Context, c *Change, entries undolog.E
 
 // evictionNote announces that the data of an entry makes room for the new data of a claim.
 func evictionNote(e undolog.Entry, claim string) string {
-	note := fmt.Sprintf("to make room, the data that %s had until %s will be ERASED from the trash", Describe(e.Claim), e.Time().Format(time.DateTime))
+	note := fmt.Sprintf("to make room, the data that %s had until %s will be ERASED from the trash", label(e.Claim, e.IsFile), e.Time().Format(time.DateTime))
 	switch {
 	case e.Restore == 0:
 		return note

@@ -43,9 +43,6 @@ func (h Host) MountPoint(path string) (point string, isDisk bool) {
 // Mounts returns the host's mounts.
 func (h Host) Mounts() mounttable.Table { return h.gate.mounts() }
 
-// Real returns a path without symlinks, as far as they are on this host.
-func (h Host) Real(path string) string { return h.gate.mounts().Resolve(path) }
-
 // HasFiles reports whether a path is a directory that is not empty. A path on a file server counts as one.
 func (h Host) HasFiles(path string) bool {
 	if h.isRemote(path) {

@@ -34,6 +34,7 @@ func (g *Gate) withTree(ctx context.Context, m *member, use func(treetar.Tree) e
 	defer filesystem.close()
 	tree := g.dataTree(filesystem.dir, m.omittedPaths...)
 	tree.Dir = filesystem.pinned()
+	tree.Only = m.at.only()
 	return use(tree)
 }
 
@@ -65,9 +66,11 @@ func (s *Session) newGroup(ctx context.Context, volumes []*Volume) (g group, _ e
 type ClaimError struct {
 	Claim string
 	Err   error
+
+	isFile bool
 }
 
-func (e *ClaimError) Error() string { return fmt.Sprintf("%s: %v", Describe(e.Claim), e.Err) }
+func (e *ClaimError) Error() string { return fmt.Sprintf("%s: %v", label(e.Claim, e.isFile), e.Err) }
 
 func (e *ClaimError) Unwrap() error { return e.Err }
 
@@ -76,7 +79,7 @@ func (g group) each(ctx context.Context, do func(context.Context, *member) error
 	for _, m := range g {
 		err := do(ctx, m)
 		if err != nil && len(g) > 1 {
-			return &ClaimError{Claim: m.Claim, Err: err}
+			return &ClaimError{Claim: m.Claim, Err: err, isFile: m.Kind == File}
 		}
 		if err != nil {
 			return err
@@ -218,7 +221,7 @@ func (s *Session) recheck(ctx context.Context, m *member) (err error) {
 // the node cannot freeze.
 func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	r := FreezeRequest{Claims: []string{v.Claim}}
-	for _, n := range s.neighbors(v, at.path) {
+	for _, n := range s.neighbors(v, at.data()) {
 		// The pods of a claim that is omitted from this volume write nothing that is read.
 		relative, inside := fspath.Rel(n.dir, at.path)
 		isOmitted := inside && slices.ContainsFunc(v.omittedPaths, func(omitted string) bool { return fspath.Within(relative, omitted) })
@@ -230,7 +233,7 @@ func (s *Session) freezeRequest(v *Volume, at place) (FreezeRequest, error) {
 	if isDevice(at.path) {
 		return r, nil
 	}
-	writers, err := s.writersAmong(s.containers.List(), at.path, v.omittedPaths)
+	writers, err := s.writersAmong(s.containers.List(), at.data(), v.omittedPaths)
 	if err != nil {
 		return r, err
 	}

@@ -127,11 +127,83 @@ func TestKillAtEveryStep(t *testing.T) {
 	}
 }
 
+// TestKillDuringSwapOfParts is TestKillAtEveryStep for a part of a claim, and for two files in one directory.
+func TestKillDuringSwapOfParts(t *testing.T) {
+	testenv.Need(t, "root")
+	before := files{"apps/wiki/a": "old", "apps/wiki/b": "old", "apps/blog/a": "other", "db/a": "other"}
+	after := files{"apps/wiki/a": "new", "apps/wiki/c": "new", "cache/wiki/a": "new", "apps/blog/a": "other", "db/a": "other"}
+	restore := func(n *testNode, claim *Volume) error {
+		x, y := HostFile(n.path("etc/x")), HostFile(n.path("etc/y"))
+		a := archive{claims: map[string]files{claim.Claim: maps.Clone(after), x.Claim: {"x": "new"}, y.Claim: {"y": "new"}}}
+		a.claims[claim.Claim]["db/a"] = "saved"
+		targets := a.targets(claim, x, y)
+		targets[0].Only = []string{"apps/wiki", "cache/wiki"}
+		plan, err := n.open(SessionConfig{}).Plan(n.t.Context(), targets, PlanOptions{Conflict: Overwrite})
+		if err != nil {
+			return err
+		}
+		return plan.Apply(n.t.Context(), a)
+	}
+	if args := strings.SplitN(os.Getenv(killedEnv), ":", 3); len(args) == 3 {
+		step, err := strconv.Atoi(args[0])
+		testkit.Must(t, err)
+		n := newTestNodeIn(t, args[2])
+		claim := n.directory("config", nil)
+		dieAtStep(t, step)
+		if args[1] == "undo" {
+			testkit.Must(t, n.undo())
+		} else {
+			testkit.Must(t, restore(n, claim))
+		}
+		return
+	}
+
+	for _, operation := range []string{"restore", "undo"} {
+		for step, finished := 1, false; !finished && !t.Failed(); step++ {
+			finished = true
+			t.Run(fmt.Sprint(operation, " ", step), func(t *testing.T) {
+				host := fspath.Real(t.TempDir())
+				smallDisk(t, host, "64m")
+				n := newTestNodeIn(t, host)
+				claim := n.directory("config", before)
+				hostFiles := files{"x": "old", "y": "old", "z": "other"}
+				hostFiles.write(t, n.path("etc"))
+				if operation == "undo" {
+					testkit.Must(t, restore(n, claim))
+				}
+
+				finished = runUntilStep(t, operation+":"+host, step)
+				testkit.Must(t, n.checkMount(New(n.cfg), claim))
+				if exists(claim.Path + "/apps/wiki/b") {
+					wantFiles(t, claim.Path, before)
+				} else {
+					wantFiles(t, claim.Path, after)
+					wantMode(t, claim.Path+"/cache", 0o755)
+				}
+				for _, name := range []string{"etc/x", "etc/y"} {
+					testkit.Must(t, New(n.cfg).CheckHostPath(t.Context(), n.path(name), false))
+					if !exists(n.path(name)) {
+						t.Errorf("%s is missing", name)
+					}
+				}
+				n.wantStageRecords(0)
+
+				if err := n.undo(); !errors.Is(err, ErrNothingToUndo) {
+					testkit.Must(t, err)
+				}
+				wantFiles(t, claim.Path, before)
+				wantFiles(t, n.path("etc"), hostFiles)
+			})
+		}
+	}
+}
+
 // runUntilStep runs the test in a child process, which is killed before that step. It reports whether the child
 // has finished instead.
 func runUntilStep(t *testing.T, env string, step int) (finished bool) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKillAtEveryStep$")
+	test, _, _ := strings.Cut(t.Name(), "/")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+test+"$")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d:%s", killedEnv, step, env))
 	out, err := cmd.CombinedOutput()
 	if err != nil && err.Error() != "signal: killed" {

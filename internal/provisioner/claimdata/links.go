@@ -163,7 +163,7 @@ func (o Objects) WritablePaths() []string {
 // openPinned is openFilesystem for a caller that reads or writes the files, which it reaches through
 // [filesystem.pinned]. If create is set, it creates a missing directory, or formats a blank device.
 func openPinned(ctx context.Context, v *Volume, path string, create bool) (filesystem, error) {
-	if v.Kind != Path {
+	if !v.isHostPath() {
 		return openFilesystem(ctx, v, path, create)
 	}
 	top, err := openDirectory(path, create)

@@ -27,10 +27,23 @@ var errLost = errors.New("the data is missing")
 type place struct {
 	// path is its directory or device, without symlinks.
 	path string
+	// file is set for a File, and is its name in that directory.
+	file string
 
 	// These fields are set for a Directory.
 	pool   dirpool.Pool
 	record dirpool.Record
+}
+
+// data returns the directory, file or device that pods mount.
+func (p place) data() string { return filepath.Join(p.path, p.file) }
+
+// only returns the [treetar.Tree.Only] of the volume's tree.
+func (p place) only() []string {
+	if p.file == "" {
+		return nil
+	}
+	return []string{p.file}
 }
 
 // locate returns the place of a volume, after checking that the data there is the claim's own. It
@@ -47,6 +60,8 @@ func (s *Session) locate(ctx context.Context, v *Volume) (place, error) {
 		return s.locateDirectory(v)
 	case Path:
 		return s.locatePath(v)
+	case File:
+		return s.locateFile(v)
 	case Disk, Block:
 		return s.locateDisk(ctx, v)
 	default:

@@ -27,6 +27,8 @@ type enclave struct {
 	claim string
 	// isMount is set if the enclave is another mount.
 	isMount bool
+	// isForeign is set if the enclave is in [Target.Foreign].
+	isForeign bool
 }
 
 func mountAt(path string) enclave {
@@ -129,6 +131,7 @@ func enclavePaths(enclaves []enclave) (paths []string) {
 type neighbor struct {
 	claim string
 	dir   string // without symlinks
+	label string
 }
 
 func (n neighbor) description() string {
@@ -139,10 +142,11 @@ func (n neighbor) description() string {
 }
 
 // neighbors returns the other claims whose directories are dir, inside it or above it. A directory
-// that is reached through a bind mount is not recognized here, but [Gate.writers] finds its pods.
-func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
+// that is reached through a bind mount is not recognized here, but [Gate.writers] finds its pods. more adds to
+// the volumes of the session.
+func (s *Session) neighbors(v *Volume, dir string, more ...*Volume) (found []neighbor) {
 	mounts := s.mounts()
-	for _, other := range s.volumes {
+	for _, other := range slices.Concat(s.volumes, more) {
 		if other.Claim == v.Claim {
 			continue
 		}
@@ -150,7 +154,7 @@ func (s *Session) neighbors(v *Volume, dir string) (found []neighbor) {
 		if other.Kind == Directory && v.Kind == Directory {
 			continue
 		}
-		n := neighbor{other.Claim, mounts.Resolve(s.pathOf(other))}
+		n := neighbor{other.Claim, mounts.Resolve(s.pathOf(other)), other.Label()}
 		overlaps := fspath.Within(n.dir, dir) || fspath.Within(dir, n.dir)
 		if overlaps && !slices.Contains(found, n) {
 			found = append(found, n)
@@ -200,6 +204,28 @@ func (w writer) String() string {
 // write only below the paths in except, which are relative to dir.
 func (g *Gate) writers(dir string, except []string) ([]writer, error) {
 	return g.writersAmong(diskprobe.Containers(), dir, except)
+}
+
+// writersOfPart is writers for the paths only in dir, or for all of dir if there are none.
+func (g *Gate) writersOfPart(dir string, only, except []string) (found []writer, _ error) {
+	if len(only) == 0 {
+		return g.writers(dir, except)
+	}
+	all := diskprobe.Containers()
+	for _, path := range only {
+		var inside []string
+		for _, excepted := range except {
+			if relative, ok := fspath.Rel(excepted, path); ok {
+				inside = append(inside, relative)
+			}
+		}
+		writers, err := g.writersAmong(all, filepath.Join(dir, path), inside)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, writers...)
+	}
+	return found, nil
 }
 
 func (g *Gate) writersAmong(all []diskprobe.Container, dir string, except []string) ([]writer, error) {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
@@ -42,8 +41,13 @@ type Target struct {
 	Need Usage
 	// Excluded lists the paths inside the volume that the new data does not cover. They are left unchanged.
 	Excluded []string
-	// Only, if not empty, lists the paths inside the volume that get new data. All else is left unchanged.
-	Only []string
+	// Only, if not empty, lists the paths inside the volume that get new data. All else is left unchanged, unless
+	// the volume has nothing else. OnlyNeed is the Need of those paths, if it is known that the new data has them all.
+	Only     []string
+	OnlyNeed Usage
+	// Foreign has the paths inside the volume that other applications write, each with the name of one of those. The
+	// paths that exist are left unchanged.
+	Foreign map[string]string
 }
 
 // An Action is what a Plan does with a volume.
@@ -125,8 +129,9 @@ type Plan struct {
 
 	session  *Session
 	conflict Conflict
-	// unchanged is [PlanOptions.Unchanged].
-	unchanged []string
+	// unchanged and application are as in PlanOptions.
+	unchanged   []string
+	application string
 	// podsWillStop indicates that the node is running now, and that the caller stops it before it
 	// applies the plan.
 	podsWillStop bool
@@ -137,38 +142,6 @@ type Plan struct {
 	changed bool
 }
 
-// A RefusedError names the claims that cannot get their data. Nothing was changed.
-type RefusedError struct {
-	Claims []string
-	Causes []error // one for each claim
-}
-
-func (e *RefusedError) Error() string {
-	lines := make([]string, len(e.Claims))
-	for i, claim := range e.Claims {
-		lines[i] = fmt.Sprintf("%s: %v", Describe(claim), e.Causes[i])
-	}
-	return strings.Join(lines, "\n")
-}
-
-// Unwrap returns the causes.
-func (e *RefusedError) Unwrap() []error { return e.Causes }
-
-func (e *RefusedError) add(claim string, cause error) {
-	e.Claims = append(e.Claims, claim)
-	e.Causes = append(e.Causes, cause)
-}
-
-// A HasDataError names the claims whose data a Plan would have to replace. Nothing was changed.
-type HasDataError struct{ Claims []string }
-
-func (e *HasDataError) Error() string {
-	return "these claims have data on this host: " + strings.Join(e.Claims, ", ")
-}
-
-// Is matches ErrHasData.
-func (*HasDataError) Is(target error) bool { return target == ErrHasData }
-
 // PlanOptions modify the checks of a Plan.
 type PlanOptions struct {
 	Conflict Conflict
@@ -178,12 +151,14 @@ type PlanOptions struct {
 	RetainOld bool
 	// Unchanged names claims and host directories that get no data, even if they are empty and inside a target.
 	Unchanged []string
+	// Application is set for the restore of one application, whose undo then finds it.
+	Application string
 }
 
 // Plan checks that all targets can get their data, in that order, and changes no data. The error is a
 // *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
-	p := &Plan{session: s, conflict: options.Conflict, unchanged: options.Unchanged}
+	p := &Plan{session: s, conflict: options.Conflict, unchanged: options.Unchanged, application: options.Application}
 	p.podsWillStop = options.IgnoreOwnPods && s.agent != nil
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
@@ -194,8 +169,12 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 	refused := &RefusedError{}
 	for _, target := range targets {
 		c := &Change{Target: target}
-		if err := p.place(ctx, c, entries); err != nil {
-			refused.add(c.Volume.Claim, err)
+		err := p.place(ctx, c, entries)
+		if err == nil {
+			err = p.chooseScope(ctx, c)
+		}
+		if err != nil {
+			refused.add(c.Volume, err)
 			continue
 		}
 		p.Changes = append(p.Changes, c)
@@ -203,9 +182,13 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 
 	p.findShared()
 	for _, c := range p.Changes {
+		p.includeInner(c)
 		if err := p.decide(ctx, c, options); err != nil {
-			refused.add(c.Volume.Claim, err)
+			refused.add(c.Volume, err)
 		}
+	}
+	if len(refused.Claims) == 0 {
+		p.joinInner(ctx, options, refused)
 	}
 
 	if len(refused.Claims) > 0 {
@@ -225,7 +208,7 @@ func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOption
 			p.Early = true
 		}
 		if options.RetainOld && c.erasure != "" {
-			refused.add(c.Volume.Claim, errNotRetained)
+			refused.add(c.Volume, errNotRetained)
 		}
 	}
 	if len(refused.Claims) > 0 {
@@ -266,23 +249,6 @@ func (p *Plan) ErasedForSpace() (claims []string) {
 // CanBeUndone reports whether the plan replaces data, and retains all of that data.
 func (p *Plan) CanBeUndone() bool {
 	return len(p.Claims(Replace)) > 0 && !slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.erasure != "" })
-}
-
-// Affects reports whether a pod that mounts a claim, or a path of the host, sees data that the plan replaces.
-func (p *Plan) Affects(name string) bool {
-	return slices.ContainsFunc(p.Changes, func(c *Change) bool {
-		switch {
-		case !c.writes():
-			return false
-		case name == c.Volume.Claim:
-			return true
-		case filepath.IsAbs(name):
-			dir := p.session.mounts().Resolve(p.session.confine(name))
-			return shows(dir, c.at.path) && !c.isInEnclave(neighbor{dir: dir})
-		default:
-			return slices.ContainsFunc(c.neighbors, func(n neighbor) bool { return n.claim == name && !c.isInEnclave(n) })
-		}
-	})
 }
 
 // HasChanged reports whether Apply has replaced the data of any volume, or has begun to.
@@ -372,18 +338,18 @@ func (p *Plan) placeSuccessor(c *Change, entries []poolEntry) error {
 // findShared marks the volumes that get their data along with another volume of the plan.
 func (p *Plan) findShared() {
 	for i, c := range p.Changes {
-		if c.Volume.Kind != Path {
+		if !c.Volume.isHostPath() {
 			continue
 		}
 		for j, other := range p.Changes {
-			if other == c || other.Action != Fill {
+			isCovered := !slices.ContainsFunc(c.paths(), func(path string) bool { return !other.covers(path) })
+			if other == c || other.Action != Fill || !isCovered {
 				continue
 			}
-			isEarlierDuplicate := j < i && other.at.path == c.at.path
-			isInOtherVolume := other.Volume.Kind == Directory && fspath.Within(c.at.path, other.at.path)
-			if isEarlierDuplicate || isInOtherVolume {
+			isEarlierDuplicate := j < i && other.at.data() == c.at.data()
+			if isEarlierDuplicate || other.Volume.Kind == Directory {
 				c.Action = Share
-				c.notef("it shares the directory of %s, and so has the same data", Describe(other.Volume.Claim))
+				c.notef("it shares the directory of %s, and so has the same data", other.Volume.Label())
 				break
 			}
 		}
@@ -395,7 +361,13 @@ func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error
 	if c.Action != Fill {
 		return nil
 	}
-	c.neighbors = p.session.neighbors(c.Volume, c.at.path)
+	var targets []*Volume
+	for _, other := range p.Changes {
+		if other.Volume.isHostPath() {
+			targets = append(targets, other.Volume)
+		}
+	}
+	c.neighbors = p.session.neighbors(c.Volume, c.at.data(), targets...)
 	if err := p.findEnclaves(c); err != nil {
 		return err
 	}
@@ -424,8 +396,11 @@ func (p *Plan) decide(ctx context.Context, c *Change, options PlanOptions) error
 
 // findEnclaves finds what a change must leave alone inside its volume.
 func (p *Plan) findEnclaves(c *Change) error {
+	keep := func(enclaves []enclave) {
+		c.enclaves = slices.DeleteFunc(outermost(enclaves), func(e enclave) bool { return !c.overlaps(filepath.Join(c.at.path, e.path)) })
+	}
 	if isDevice(c.at.path) {
-		c.enclaves = outermost(excludedIn(c.at.path, c.Excluded))
+		keep(append(c.foreignEnclaves(), excludedIn(c.at.path, c.Excluded)...))
 		return nil
 	}
 	s := p.session
@@ -434,17 +409,17 @@ func (p *Plan) findEnclaves(c *Change) error {
 		return err
 	}
 
-	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts)
+	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts, c.foreignEnclaves())
 	if !c.damaged {
 		enclaves = append(enclaves, excludedIn(c.at.path, c.Excluded)...)
 	}
 	for _, n := range c.neighbors {
 		relative, inside := fspath.Rel(n.dir, c.at.path)
-		if inside && relative != "." && p.mustExclude(n) {
+		if inside && n.dir != c.at.data() && c.covers(n.dir) && p.mustExclude(n) {
 			enclaves = append(enclaves, enclave{path: relative, description: n.description(), claim: n.claim})
 		}
 	}
-	c.enclaves = outermost(enclaves)
+	keep(enclaves)
 	return nil
 }
 
@@ -453,12 +428,15 @@ func (p *Plan) findEnclaves(c *Change) error {
 // is not to be replaced, or is left out by the operator.
 func (p *Plan) mustExclude(n neighbor) bool {
 	for _, c := range p.Changes {
-		if c.Volume.Claim == n.claim && c.at.path == n.dir {
-			return c.Action != Share || p.hasOwnChange(c.at.path)
+		if c.Volume.Claim == n.claim && c.at.data() == n.dir {
+			return c.Action != Share || p.hasOwnChange(n.dir)
 		}
 	}
 	if slices.Contains(p.unchanged, n.claim) {
 		return true
+	}
+	if info, err := os.Lstat(n.dir); err == nil && info.Mode().IsRegular() {
+		return info.Size() > 0
 	}
 	empty, err := treetar.IsEmpty(p.session.dataTree(n.dir))
 	return err == nil && !empty
@@ -466,7 +444,7 @@ func (p *Plan) mustExclude(n neighbor) bool {
 
 // hasOwnChange reports whether dir is the volume of a change whose action is not Share.
 func (p *Plan) hasOwnChange(dir string) bool {
-	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.at.path == dir && c.Action != Share })
+	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.at.data() == dir && c.Action != Share })
 }
 
 func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
@@ -489,7 +467,7 @@ func (p *Plan) hasData(ctx context.Context, c *Change) (bool, error) {
 		return false, fmt.Errorf("%w: repair it with fsck; or %s", err, wipeRemedy)
 	}
 	defer filesystem.close()
-	empty, err := treetar.IsEmpty(p.session.dataTree(filesystem.dir, enclavePaths(c.enclaves)...))
+	empty, err := treetar.IsEmpty(p.presentTree(c, filesystem.dir))
 	return !empty, err
 }
 
@@ -500,7 +478,7 @@ const wipeRemedy = `give its data up by deleting the claim, which wipes the disk
 // checkReplaceable returns an error for a directory whose content is never replaced.
 func checkReplaceable(c *Change) error {
 	v := c.Volume
-	if pathclass.IsEssential(c.at.path) {
+	if slices.ContainsFunc(c.paths(), pathclass.IsEssential) {
 		return fmt.Errorf(`%s belongs to the host's system: get single files with "holdfast backup-file extract FILE PATH"`, v.Path)
 	}
 	if len(c.enclaves) > 0 && c.enclaves[0].path == "." {
@@ -512,10 +490,13 @@ func checkReplaceable(c *Change) error {
 	if passedOn {
 		return fmt.Errorf("its volume has since been given to claim %s", c.at.record.Claim)
 	}
-	if c.lost && v.Kind == Path {
+	if c.lost && v.isHostPath() {
 		// A link to nowhere most likely leads to a disk that is not mounted.
-		for path := c.at.path; path != "/"; path = filepath.Dir(path) {
+		for path := c.at.data(); path != "/"; path = filepath.Dir(path) {
 			if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSymlink {
+				if v.Kind == File && path == c.at.data() {
+					return fmt.Errorf("%s is a link to a file that does not exist: mount its disk, or create that file", path)
+				}
 				return fmt.Errorf("%s is a link to a directory that does not exist: mount its disk, or create that directory", path)
 			}
 		}
@@ -525,8 +506,13 @@ func checkReplaceable(c *Change) error {
 
 // checkUnused returns an error if a container can write to the data that a change replaces.
 func (p *Plan) checkUnused(c *Change, ignoreOwnPods bool) error {
+	dirs := []string{c.at.path}
 	if isDevice(c.at.path) {
-		return nil // Apply excludes the claim's pods, and the kernel rejects a second exclusive user.
+		// Unless the change is partial, Apply excludes the claim's pods. The kernel rejects a second exclusive user.
+		var err error
+		if dirs, err = mountPointsOf(c.at.path); err != nil || !c.isPartial() {
+			return err
+		}
 	}
 	// The pods of the claims inside the volume count too, although their directories are left
 	// unchanged: the paths to those directories may lead through directories that are replaced.
@@ -537,13 +523,15 @@ func (p *Plan) checkUnused(c *Change, ignoreOwnPods bool) error {
 		}
 	}
 
-	writers, err := p.session.writers(c.at.path, except)
-	if err != nil {
-		return err
-	}
-	for _, w := range writers {
-		if !w.own || !ignoreOwnPods {
-			return fmt.Errorf("%s is in use by %s: stop that first", c.Volume.Path, w)
+	for _, dir := range dirs {
+		writers, err := p.session.writersOfPart(dir, c.Only, except)
+		if err != nil {
+			return err
+		}
+		for _, w := range writers {
+			if !w.own || !ignoreOwnPods {
+				return fmt.Errorf("%s is in use by %s: stop that first", c.Volume.Path, w)
+			}
 		}
 	}
 	return nil
@@ -555,23 +543,28 @@ func (p *Plan) addNotes(c *Change) {
 	if c.damaged {
 		c.notef("its volume is damaged, and is replaced by a new one")
 	}
+	c.noteScope()
 	for _, e := range c.enclaves {
 		path := filepath.Join(c.at.path, e.path)
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == e.claim })
-		if _, err := os.Lstat(path); err == nil && !isTarget {
+		if _, err := os.Lstat(path); err == nil && !isTarget && !e.isForeign {
 			c.notef("%s is %s, and is left unchanged", path, e.description)
 		}
 	}
 
 	for _, n := range c.neighbors {
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == n.claim })
-		if fspath.Within(c.at.path, n.dir) && !isTarget && v.Kind == Path {
-			c.notef("%s shares its files, and has the new data too", Describe(n.claim))
+		isAbove := fspath.Within(c.at.data(), n.dir)
+		if isAbove && !isTarget && v.Kind == Path {
+			c.notef("%s shares its files, and has the new data too", n.label)
 		}
 		isLeft := slices.ContainsFunc(c.enclaves, func(e enclave) bool { return fspath.Within(n.dir, filepath.Join(c.at.path, e.path)) })
-		if !fspath.Within(c.at.path, n.dir) && !isTarget && !isLeft {
-			c.notef("%s is inside it and has no data, so it is filled too; that copy may be inconsistent, so restore it from its own backup",
-				Describe(n.claim))
+		switch {
+		case isAbove, isTarget, isLeft, !c.covers(n.dir):
+		case slices.ContainsFunc(v.Inner, func(inner *Volume) bool { return inner.Claim == n.claim }):
+			c.notef("%s is inside it and has no data, so it is filled too", n.label)
+		default:
+			c.notef("%s is inside it and has no data, so it is filled too; that copy may be inconsistent, so restore it from its own backup", n.label)
 		}
 	}
 

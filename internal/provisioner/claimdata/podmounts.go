@@ -2,6 +2,7 @@ package claimdata
 
 import (
 	"cmp"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -69,9 +70,10 @@ type OtherDirectoryError struct {
 
 func (e *OtherDirectoryError) Error() string { return e.Message + ": " + string(e.Hint) }
 
-// checkWriters returns an [OtherDirectoryError] if a container writes the data of a volume to another directory than dir, which
-// a backup would read.
-func (s *Session) checkWriters(v *Volume, dir string) error {
+// checkWriters returns an [OtherDirectoryError] if a container writes the data of a volume to another place than the one
+// that a backup would read.
+func (s *Session) checkWriters(v *Volume, at place) error {
+	dir := at.path
 	backing, err := s.inventory.BackingOf(dir)
 	if err != nil {
 		return err
@@ -95,8 +97,11 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 	containers := sync.OnceValue(s.containers.Recent)
 	var writers []diskprobe.Container
 	for name, given := range s.podMounts {
-		source := dir
+		source := at.data()
 		if name != v.Claim {
+			if v.Kind == File {
+				continue
+			}
 			source = s.sourceOf(mounts, name)
 		}
 		inner, isInside := fspath.Rel(source, dir)
@@ -122,11 +127,18 @@ func (s *Session) checkWriters(v *Volume, dir string) error {
 		writers = append(writers, usersOf(containers(), given, compare, diskprobe.WritesOther)...)
 	}
 
-	if pods := s.ownPods(writers); pods != "" {
+	switch pods := s.ownPods(writers); {
+	case pods == "":
+		return nil
+	case v.Kind == File:
+		return &OtherDirectoryError{fmt.Sprintf("%s was replaced, and these pods still use the former file, which backups do not read: %s", v.Path, pods), otherFileHint}
+	default:
 		return &OtherDirectoryError{otherDirectory(v.Path, pods), otherDirectoryHint}
 	}
-	return nil
 }
+
+const otherFileHint = "if a pod has written the file since, first copy it out of the container, which has the only copy; " +
+	"then run holdfast stop APP and holdfast start APP for the application of each pod"
 
 // sourceOf returns the directory of a key of [PodMounts], or "" if that cannot contain the data of another volume.
 func (s *Session) sourceOf(mounts mounttable.Table, name string) string {

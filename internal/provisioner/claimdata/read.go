@@ -49,29 +49,30 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	if err := s.checkWritten(v); err != nil {
 		return nil, err
 	}
-	if isDevice(at.path) && v.Kind != Path {
+	if isDevice(at.path) && !v.isHostPath() {
 		return nil, s.surveyDevice(ctx, v, at)
 	}
 	if info, err := os.Stat(at.path); err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("%w: %s is not a directory", ErrNoData, v.Path)
 	}
 
-	enclaves := s.enclaves(at.path, s.backups)
+	enclaves := s.enclaves(at.data(), s.backups)
 	if len(enclaves) > 0 && enclaves[0].path == "." {
 		return nil, fmt.Errorf("%w: %s is %s", ErrNoData, v.Path, enclaves[0].description)
 	}
-	if err := s.checkWriters(v, at.path); err != nil {
+	if err := s.checkWriters(v, at); err != nil {
 		return nil, err
 	}
 	if err := s.recoverTree(v, filesystem{dir: at.path}); err != nil {
 		return nil, err
 	}
 
-	if found := s.lookalikeIn(filesystem{dir: at.path}); found != "" {
+	if found := s.lookalikeIn(filesystem{dir: at.path}); found != "" && v.Kind != File {
 		s.progress.Step(fmt.Sprintf("Warning: %s: %s; %s", v.Claim, found.cause(), found.remedy()))
 	}
 
 	tree := s.dataTree(at.path, append(enclavePaths(enclaves), v.excludedPaths...)...)
+	tree.Only = at.only()
 	survey, err := treetar.Measure(ctx, tree)
 	if err := cmp.Or(err, survey.TooDeep); err != nil {
 		return nil, err
@@ -90,8 +91,10 @@ func (s *Session) survey(ctx context.Context, v *Volume) ([]Omission, error) {
 	switch v.Kind {
 	case Directory:
 		v.Record = &at.record
-	case Path:
-		v.Created = dirpool.BirthTime(at.path)
+	case Path, File:
+		if v.Kind == Path { // An editor gives a file a new inode, which is no new volume.
+			v.Created = dirpool.BirthTime(at.path)
+		}
 		top, err := treetar.ReadAttributes(at.path)
 		if err != nil {
 			return nil, err

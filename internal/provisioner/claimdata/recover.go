@@ -43,12 +43,15 @@ func (g *Gate) recoverStage(v *Volume, top filesystem, id treetar.StageID) error
 	tree := treeOf(dir, append(g.enclaves(dir, nil), mounts...))
 	tree.Internal = g.trashPaths(dir)
 	if id.IsCommitted(dir) {
-		if err := g.checkNoWriter(top, tree.Foreign); err != nil {
+		if tree.Only, err = id.Only(dir); err != nil {
+			return err
+		}
+		if err := g.checkNoWriter(top, tree); err != nil {
 			return err
 		}
 	}
 
-	err = treetar.Recover(tree, id, func(old string) error { return g.retainInterrupted(v, top, old) })
+	err = treetar.Recover(tree, id, func(old string) error { return g.retainInterrupted(v, top, tree.Only, old) })
 	if err != nil && !errors.Is(err, treetar.ErrBusy) {
 		return fmt.Errorf("complete an interrupted import or restore: %w", err)
 	}
@@ -56,14 +59,14 @@ func (g *Gate) recoverStage(v *Volume, top filesystem, id treetar.StageID) error
 }
 
 // checkNoWriter returns an error if completing the swap in a filesystem would move the files of a
-// container. foreign lists the relative paths that the swap does not move.
-func (g *Gate) checkNoWriter(top filesystem, foreign []string) error {
+// container. tree is what the swap moves.
+func (g *Gate) checkNoWriter(top filesystem, tree treetar.Tree) error {
 	dirs, err := top.hostDirs()
 	if err != nil {
 		return err
 	}
 	for _, dir := range dirs {
-		writers, err := g.writers(dir, foreign)
+		writers, err := g.writersOfPart(dir, tree.Only, tree.Foreign)
 		if err != nil {
 			return err
 		}

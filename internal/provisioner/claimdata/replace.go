@@ -61,27 +61,37 @@ type staged struct {
 // data. Unless the plan is Early, it swaps the data only once the source has proved intact. After a
 // crash at any point, each volume has all of its old data or all of its new, except a raw device.
 func (p *Plan) Apply(ctx context.Context, source Source) error {
-	var claims []string
+	var whole, partial []string
 	for _, c := range p.Changes {
-		if !c.writes() {
-			continue
-		}
-		claims = append(claims, c.Volume.Claim)
-		for _, n := range c.neighbors {
-			if !c.isInEnclave(n) {
-				claims = append(claims, n.claim)
-			}
+		switch {
+		case !c.writes():
+		case c.isPartial():
+			partial = append(partial, c.claims()...)
+		default:
+			whole = append(whole, c.claims()...)
 		}
 	}
 
-	return p.session.Exclude(ctx, claims, func(ctx context.Context) error {
+	apply := func(ctx context.Context) error {
 		done, err := p.apply(ctx, source)
 		err = errors.Join(err, p.Discard())
 		if err != nil && len(done) > 0 {
 			return fmt.Errorf("%w\nOnly these claims have their new data: %s. Correct the cause and repeat the command", err, strings.Join(done, ", "))
 		}
 		return err
-	})
+	}
+	return p.session.Exclude(ctx, whole, func(ctx context.Context) error { return p.session.Reserve(ctx, partial, apply) })
+}
+
+// claims returns the claims through which pods may see the data that a change replaces.
+func (c *Change) claims() []string {
+	claims := []string{c.Volume.Claim}
+	for _, n := range c.neighbors {
+		if c.overlaps(n.dir) && !c.isInEnclave(n.dir) {
+			claims = append(claims, n.claim)
+		}
+	}
+	return claims
 }
 
 // CanWriteAhead reports whether all new data is written outside the volumes, where no pod sees it.
@@ -98,7 +108,7 @@ func (p *Plan) CanWriteAhead() bool {
 func (p *Plan) WriteAhead(ctx context.Context, source Source) error {
 	for _, c := range p.Changes {
 		if err := p.writeAhead(ctx, c, source); err != nil {
-			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
+			return fmt.Errorf("%s: %w", c.Volume.Label(), err)
 		}
 	}
 	return nil
@@ -133,7 +143,7 @@ func (p *Plan) AwaitUnmounted(ctx context.Context) error {
 				break
 			}
 			if !retry.Sleep(ctx, 100*time.Millisecond) {
-				return fmt.Errorf("%s: %w; the volume is unchanged", Describe(c.Volume.Claim), err)
+				return fmt.Errorf("%s: %w; the volume is unchanged", c.Volume.Label(), err)
 			}
 		}
 	}
@@ -153,10 +163,10 @@ func (p *Plan) Discard() (err error) {
 	return err
 }
 
-// isInEnclave reports whether a neighbor is in a pool or on a mount that the change leaves alone.
-func (c *Change) isInEnclave(n neighbor) bool {
+// isInEnclave reports whether a path of the host is in an enclave whose pods the change leaves alone.
+func (c *Change) isInEnclave(path string) bool {
 	return slices.ContainsFunc(c.enclaves, func(e enclave) bool {
-		return e.claim == "" && fspath.Within(n.dir, filepath.Join(c.at.path, e.path))
+		return e.claim == "" && fspath.Within(path, filepath.Join(c.at.path, e.path))
 	})
 }
 
@@ -165,7 +175,7 @@ func (c *Change) isInEnclave(n neighbor) bool {
 func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error) {
 	commit := func(c *Change) error {
 		if err := p.commit(context.WithoutCancel(ctx), c); err != nil {
-			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
+			return fmt.Errorf("%s: %w", c.Volume.Label(), err)
 		}
 		done = append(done, c.Volume.Claim)
 		return nil
@@ -176,7 +186,7 @@ func (p *Plan) apply(ctx context.Context, source Source) (done []string, _ error
 			continue
 		}
 		if err := p.write(ctx, c, source); err != nil {
-			return done, fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
+			return done, fmt.Errorf("%s: %w", c.Volume.Label(), err)
 		}
 		if c.Volume.Kind == Block {
 			done = append(done, c.Volume.Claim)
@@ -225,15 +235,16 @@ func (p *Plan) recheck(ctx context.Context, c *Change) error {
 		err = c.checkExcluded()
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w; the volume is unchanged", Describe(c.Volume.Claim), err)
+		return fmt.Errorf("%s: %w; the volume is unchanged", c.Volume.Label(), err)
 	}
 	return nil
 }
 
 // checkExcluded returns an error if a pod has created an excluded path since the plan, which would replace it.
 func (c *Change) checkExcluded() error {
-	for _, e := range excludedIn(c.at.path, c.Excluded) {
-		if !c.damaged && !slices.ContainsFunc(c.enclaves, func(known enclave) bool { return fspath.Within(e.path, known.path) }) {
+	for _, e := range append(c.foreignEnclaves(), excludedIn(c.at.path, c.Excluded)...) {
+		isKnown := slices.ContainsFunc(c.enclaves, func(known enclave) bool { return fspath.Within(e.path, known.path) })
+		if !c.damaged && !isKnown && c.overlaps(filepath.Join(c.at.path, e.path)) {
 			return fmt.Errorf("the excluded path %s has just been created: repeat the command", e.path)
 		}
 	}
@@ -249,11 +260,11 @@ func (p *Plan) assignExistingData() error {
 			continue
 		case c.successor != nil:
 			err = p.session.rename(c.Volume, c.successor)
-		case c.Volume.Kind == Path:
+		case c.Volume.isHostPath():
 			err = p.session.Disks.Accept(p.session.confine(c.Volume.Path))
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", Describe(c.Volume.Claim), err)
+			return fmt.Errorf("%s: %w", c.Volume.Label(), err)
 		}
 	}
 	return nil
@@ -354,7 +365,7 @@ func (s *Session) extractor(ctx context.Context, source Source, claim string, ne
 // markUnfilled records that an empty Directory is waiting for data, so that the node warns if a pod
 // starts on it because the command failed.
 func (p *Plan) markUnfilled(c *Change) error {
-	isEmptyVolume := c.Volume.Kind == Directory && c.Action == Fill && !c.lost
+	isEmptyVolume := c.Volume.Kind == Directory && c.Action == Fill && !c.lost && !c.isPartial()
 	if !isEmptyVolume || c.Volume.fromBackup() {
 		return nil
 	}
@@ -373,7 +384,7 @@ func updateRecord(pool dirpool.Pool, name string, change func(*dirpool.Record)) 
 // checkNotEmptied returns an error if a stream of unknown size, extracted into dir, has no files and
 // would replace data. tar writes such a stream for a directory whose disk is not mounted.
 func (c *Change) checkNotEmptied(dir string) error {
-	if c.Action != Replace || c.Need != (Usage{}) {
+	if c.Action != Replace || c.Need != (Usage{}) || len(c.Only) > 0 {
 		return nil
 	}
 	hasFiles := false
@@ -468,8 +479,11 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		return err
 	}
 	c.staged.filesystem = filesystem
-	if err := p.session.recoverTree(c.Volume, filesystem); err != nil {
-		return err
+	// If another change has its stage in the same directory, that directory is recovered already.
+	if !slices.ContainsFunc(p.stagesIn(c), func(path string) bool { return filepath.Dir(path) == "." }) {
+		if err := p.session.recoverTree(c.Volume, filesystem); err != nil {
+			return err
+		}
 	}
 	if filesystem.mount != nil {
 		// If this process is killed, the node removes the stage before a pod sees it.
@@ -486,12 +500,22 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 	if err := record.save(); err != nil {
 		return err
 	}
-	stage, err := treetar.NewStage(treeOf(filesystem.pinned(), c.enclaves), record.id)
+	tree := treeOf(filesystem.pinned(), c.enclaves)
+	tree.Only = c.Only
+	stage, err := treetar.NewStage(tree, record.id)
 	if err != nil {
 		return err
 	}
 	c.staged.stage = stage
-	if err := fill(stage.Dir()); err != nil {
+	err = fill(stage.Dir())
+	switch {
+	case err != nil, c.undoes != nil:
+	case c.Volume.Kind == File:
+		err = c.prepareFile(stage.Dir())
+	default:
+		err = p.keepMissing(c)
+	}
+	if err != nil {
 		return err
 	}
 
@@ -502,7 +526,7 @@ func (p *Plan) stage(ctx context.Context, c *Change, fill func(dir string) error
 		}
 		path := filepath.Join(c.at.path, e.path)
 		switch {
-		case !collides, e.claim != "":
+		case !collides, e.claim != "", e.isForeign:
 			continue
 		case e.isMount:
 			return fmt.Errorf("the new data has files in %s, which is now another mount: unmount it", path)

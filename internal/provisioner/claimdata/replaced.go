@@ -25,13 +25,15 @@ type Replaced struct {
 	Dir string
 	// Device is that device. The data is gone if the device has been wiped since.
 	Device string
+
+	isFile bool
 }
 
 // ListReplaced returns the replaced data outside the pools, the oldest first. It mounts no device.
 func (g *Gate) ListReplaced() (list []Replaced, _ error) {
 	entries, err := g.undoLog().Read()
 	for _, e := range entries {
-		r := Replaced{Name: e.Name(), Claim: e.Claim, Time: e.Time(), Left: max(e.Period-e.Age, 0), CanBeUndone: e.Restore != 0}
+		r := Replaced{Name: e.Name(), Claim: e.Claim, Time: e.Time(), Left: max(e.Period-e.Age, 0), CanBeUndone: e.Restore != 0, isFile: e.IsFile}
 		trash, isFound := trashWith(e)
 		switch {
 		case isFound:
@@ -68,7 +70,7 @@ func (g *Gate) EraseReplaced(name string) error {
 	}
 	trash, isFound := trashWith(entries[i])
 	if !isFound {
-		return fmt.Errorf("%q is on no mounted disk: start a pod of %s, and repeat the command", name, Describe(entries[i].Claim))
+		return fmt.Errorf("%q is on no mounted disk: start a pod of %s, and repeat the command", name, label(entries[i].Claim, entries[i].IsFile))
 	}
 	if err := trash.Erase(name); err != nil {
 		return err
@@ -101,7 +103,7 @@ func (g *Gate) releaseReplaced() (notes []string, _ error) {
 			where = fmt.Sprintf("%s on the disk %s", treetar.TrashName, r.Device)
 		}
 		notes = append(notes, fmt.Sprintf("the data that %s had until %s is kept in %s; remove it manually if it is no longer needed",
-			Describe(r.Claim), r.Time.Format(time.DateTime), where))
+			label(r.Claim, r.isFile), r.Time.Format(time.DateTime), where))
 	}
 
 	if !exists(string(g.undoLog())) {

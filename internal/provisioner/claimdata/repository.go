@@ -57,6 +57,8 @@ type Upload struct {
 	// empty, and one in Internal not at all.
 	Omit     []string
 	Internal []string
+	// Only, if set, is the only name in Mount that is stored.
+	Only string
 	// Device is the content of a raw device.
 	Device *os.File
 
@@ -73,8 +75,10 @@ func detachedView(dir string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), dir), nil
 }
 
-// uploadDirectory uploads the files of a volume directly from path.
-func (s *Session) uploadDirectory(ctx context.Context, repository Repository, path string, u Upload) (snapshot string, _ error) {
+// uploadDirectory uploads the files of a volume without a view.
+func (s *Session) uploadDirectory(ctx context.Context, repository Repository, m *member, u Upload) (snapshot string, _ error) {
+	path := m.source()
+	u.Only = m.at.file
 	filesystem, err := openPinned(ctx, u.Volume, path, false)
 	if err != nil {
 		return "", err
@@ -90,7 +94,7 @@ func (s *Session) uploadDirectory(ctx context.Context, repository Repository, pa
 		defer u.Mount.Close()
 	}
 
-	mounts, err := s.mountsIn(path)
+	mounts, err := s.mountsIn(filepath.Join(path, u.Only))
 	if err != nil {
 		return "", err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
@@ -25,6 +26,7 @@ func (g *Gate) newEntry(v *Volume, at place) undolog.Entry {
 		Claim:    v.Claim,
 		ClaimUID: string(v.ClaimUID),
 		Path:     at.path,
+		IsFile:   v.Kind == File,
 		Pool:     string(g.trashFor(v, at)),
 		Volume:   dirpool.Prefix + cmp.Or(string(v.ClaimUID), "path"),
 		Bytes:    v.Spec.Resources.Requests.Storage().Value(),
@@ -33,7 +35,7 @@ func (g *Gate) newEntry(v *Volume, at place) undolog.Entry {
 	switch {
 	case v.Kind == Directory:
 		e.Volume = dirpool.VolumeName(v.dirName())
-	case v.Kind == Path && e.Pool == "" && g.cfg.ConfineDir == "":
+	case v.isHostPath() && e.Pool == "" && g.cfg.ConfineDir == "":
 		e.Top = topOf(nearestExisting(at.path))
 	}
 	return e
@@ -55,7 +57,8 @@ func (p *Plan) begin() {
 	p.changed = true
 	s := p.session
 	add := func(all undolog.Entries) undolog.Entries {
-		s.restore = cmp.Or(s.restore, all.Interrupted(p.Unfinished), all.NextID(time.Now()))
+		ofApplication := all.Filter(func(e undolog.Entry) bool { return e.Application == p.application })
+		s.restore = cmp.Or(s.restore, ofApplication.Interrupted(p.Unfinished), all.NextID(time.Now()))
 		for _, c := range p.Changes {
 			if !c.writes() {
 				continue
@@ -124,8 +127,8 @@ func (g *Gate) retain(e undolog.Entry, top, old string) (err error) {
 	return err
 }
 
-// retainInterrupted is retain for a replacement that another process has begun.
-func (g *Gate) retainInterrupted(v *Volume, top filesystem, old string) error {
+// retainInterrupted is retain for a replacement that another process has begun. only is its [Target.Only].
+func (g *Gate) retainInterrupted(v *Volume, top filesystem, only []string, old string) error {
 	if empty, err := treetar.IsEmpty(treetar.Tree{Dir: old}); err != nil || empty {
 		return err
 	}
@@ -136,7 +139,7 @@ func (g *Gate) retainInterrupted(v *Volume, top filesystem, old string) error {
 	}
 
 	entries, _ := g.undoLog().Read() // A damaged log must not keep a pod from its data.
-	if entries = entries.Filter(func(e undolog.Entry) bool { return e.Path == at.path }); len(entries) > 0 {
+	if entries = entries.Filter(func(e undolog.Entry) bool { return e.Path == at.path && slices.Equal(e.Only, only) }); len(entries) > 0 {
 		if e := entries[len(entries)-1]; e.State == undolog.Pending && findRetained(e, top.dir) == "" {
 			return g.retain(e, top.dir, old)
 		}
@@ -147,6 +150,7 @@ func (g *Gate) retainInterrupted(v *Volume, top filesystem, old string) error {
 		at.record, _ = g.poolOf(v).Record(v.dirName()) // a damaged record is the provisioner's to report
 	}
 	e := g.newEntry(v, at)
+	e.Only = only
 	e.ID = time.Now().UnixNano()
 	_ = g.undoLog().Update(func(all undolog.Entries) undolog.Entries { // The entry only lets the data expire.
 		e.ID = all.NextID(time.Now())
@@ -165,7 +169,7 @@ func (p *Plan) reportRetained(c *Change) {
 	}
 	s := p.session
 	s.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
-	if fspath.Within(dir, volumeDir) {
+	if fspath.Within(dir, volumeDir) && len(c.Only) == 0 {
 		s.progress.Step(fmt.Sprintf(`Warning: until that data expires, containers see an empty directory %s in the volume and cannot remove it, `+
 			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run %q`,
 			treetar.TrashName, s.cfg.Command.Arg("disks", "wipe", c.entry.Name())))

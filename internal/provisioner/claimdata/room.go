@@ -146,7 +146,7 @@ func (p *Plan) planSpace(ctx context.Context) error {
 		}
 		d, err := p.chooseMethod(ctx, c)
 		if err != nil {
-			refused.add(c.Volume.Claim, err)
+			refused.add(c.Volume, err)
 			continue
 		}
 		demands = append(demands, d)
@@ -195,7 +195,7 @@ func (p *Plan) expectedBytes(ctx context.Context, d demand) int64 {
 		return 0 // The write reports it.
 	}
 	defer top.close()
-	present, _ := treetar.Measure(ctx, p.session.dataTree(top.dir, enclavePaths(c.enclaves)...)) // Damaged data must not prevent its own replacement.
+	present, _ := treetar.Measure(ctx, p.presentTree(c, top.dir)) // Damaged data must not prevent its own replacement.
 	return present.Space
 }
 
@@ -208,12 +208,12 @@ func (p *Plan) checkSequence(ctx context.Context, demands []demand) error {
 		c := d.change
 		left := d.disk.free - used[d.disk.id]
 		if d.bytes > left && !d.disk.compresses {
-			refused.add(c.Volume.Claim, errDiskFull(c, d.bytes, left))
+			refused.add(c.Volume, errDiskFull(c, d.bytes, left))
 			continue
 		}
 		freed, err := p.footprint(ctx, c)
 		if err != nil {
-			refused.add(c.Volume.Claim, err)
+			refused.add(c.Volume, err)
 			continue
 		}
 		used[d.disk.id] += d.bytes - freed
@@ -252,7 +252,7 @@ func (p *Plan) footprint(ctx context.Context, c *Change) (int64, error) {
 	case c.Action != Replace, c.damaged, isDevice(c.at.path):
 		return 0, nil
 	}
-	survey, err := treetar.Measure(ctx, p.session.dataTree(c.at.path, enclavePaths(c.enclaves)...))
+	survey, err := treetar.Measure(ctx, p.presentTree(c, c.at.path))
 	return survey.Space, err
 }
 
@@ -337,7 +337,7 @@ func (p *Plan) prefersNewVolume(c *Change, whole demand) bool {
 	}
 	// A pod that waits for something else may have the old directory mounted already.
 	isMounted := !p.podsWillStop && c.at.pool.CheckUnmounted(name) != nil
-	if isMounted || len(c.enclaves) > 0 {
+	if isMounted || len(c.enclaves) > 0 || len(c.Only) > 0 {
 		return false
 	}
 	outgrown := c.size > c.at.record.Bytes
@@ -354,7 +354,9 @@ func (p *Plan) chooseTrash(c *Change, d disk, written int64) {
 	s := p.session
 	e := &c.entry
 	*e = s.newEntry(c.Volume, c.at)
-	e.Unchanged = sets.List(sets.New(p.session.dataTree(c.at.path, enclavePaths(c.enclaves)...).Foreign...).Insert(c.Excluded...))
+	e.Unchanged = sets.List(sets.New(enclavePaths(c.enclaves)...).Insert(c.Excluded...))
+	e.Only = c.Only
+	e.Application = p.application
 	e.Whole = c.newVolume
 	if c.newVolume {
 		e.Pool = string(c.at.pool)

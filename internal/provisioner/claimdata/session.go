@@ -40,6 +40,8 @@ type FreezeRequest struct {
 	Pods []types.UID
 	// Exclusive makes the request fail instead of freezing a running pod.
 	Exclusive bool
+	// KeepRunning leaves the running pods alone, so that the request only locks the claims.
+	KeepRunning bool
 	// Activity returns a number that changes while the command makes progress. It is safe for
 	// concurrent use.
 	Activity func() uint64
@@ -166,6 +168,13 @@ func (s *Session) advance(bytes int64) {
 // pods wait.
 func (s *Session) Exclude(ctx context.Context, claims []string, use func(context.Context) error) error {
 	request := FreezeRequest{Claims: claims, Exclusive: true}
+	return s.requestFreeze(ctx, request, func(ctx context.Context, _ []string) error { return use(ctx) })
+}
+
+// Reserve is Exclude for claims of which only a part is replaced. It leaves the running pods alone, but makes new pods
+// wait, and keeps backups and other restores away.
+func (s *Session) Reserve(ctx context.Context, claims []string, use func(context.Context) error) error {
+	request := FreezeRequest{Claims: claims, KeepRunning: true}
 	return s.requestFreeze(ctx, request, func(ctx context.Context, _ []string) error { return use(ctx) })
 }
 

@@ -172,7 +172,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 		draft := Upload{Volume: m.Volume, Pass: Draft, Parent: j.baseline.Snapshot}
 		if u.errView != nil {
 			// This draft spares the freeze most of the upload. It is no parent, because nothing has verified it.
-			_, err := u.uploadDirectory(ctx, u.cfg.Repository, m.source(), draft)
+			_, err := u.uploadDirectory(ctx, u.cfg.Repository, m, draft)
 			return err
 		}
 		snapshot, err := u.uploadView(ctx, m, j.scanned.Settled(j.baseline.Scanned), draft)
@@ -236,7 +236,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 	if u.errView == nil {
 		next.Snapshot, err = u.uploadView(ctx, m, j.capture, final)
 	} else {
-		next.Snapshot, err = u.uploadDirectory(ctx, u.cfg.Repository, m.source(), final)
+		next.Snapshot, err = u.uploadDirectory(ctx, u.cfg.Repository, m, final)
 	}
 	if errors.Is(err, ErrIncomplete) {
 		u.cfg.saveBaseline(ctx, m.Volume, baseline{Snapshot: j.baseline.Snapshot, Incomplete: true})

@@ -15,15 +15,21 @@ import (
 // directory. Its path takes the place of a claim's name.
 func HostDirectory(path string) *Volume { return &Volume{Claim: path, Kind: Path, Path: path} }
 
-// HostFile is [HostDirectory] for a single file.
-func HostFile(path string) *Volume { return &Volume{Claim: path, Kind: File, Path: path} }
-
 // Describe returns how messages name a claim or a [HostDirectory].
-func Describe(name string) string {
-	if filepath.IsAbs(name) {
+func Describe(name string) string { return label(name, false) }
+
+// Label returns how messages name a volume.
+func (v *Volume) Label() string { return label(v.Claim, v.Kind == File) }
+
+func label(name string, isFile bool) string {
+	switch {
+	case isFile:
+		return "file " + name
+	case filepath.IsAbs(name):
 		return "directory " + name
+	default:
+		return "claim " + name
 	}
-	return "claim " + name
 }
 
 // ErrReplaced is returned, along with the snapshot, for a volume that was replaced or deleted while it
@@ -106,5 +112,5 @@ func (s *Session) uploadFiles(ctx context.Context, repository Repository, at pla
 	if err != nil {
 		return "", err
 	}
-	return s.uploadDirectory(ctx, repository, at.path, u)
+	return s.uploadDirectory(ctx, repository, m, u)
 }

@@ -24,17 +24,23 @@ var errNotInTrash = errors.New("its former data has expired, was erased to free 
 type Undo struct {
 	// AcceptChanged brings back former data even if it has been changed in the trash.
 	AcceptChanged bool
+	// Foreign has the [Target.Foreign] of each claim, for the undo of one application.
+	Foreign map[string]map[string]string
 
 	gate    *Gate
 	entries undolog.Entries
 }
 
-// LastRestore returns the undo of the selected claims in the last restore that has changed any of them.
-func (g *Gate) LastRestore(selected func(claim string) bool) (*Undo, error) {
+// LastRestore returns the undo of the selected claims in the last restore that has changed any of them. If
+// application is not "", it passes over the restores of other applications.
+func (g *Gate) LastRestore(application string, selected func(claim string) bool) (*Undo, error) {
 	all, err := g.undoLog().Read()
 	if err != nil {
 		return nil, err
 	}
+	all = all.Filter(func(e undolog.Entry) bool {
+		return application == "" || e.Application == "" || e.Application == application
+	})
 	entries := all.LastRestore(selected)
 	if len(entries) == 0 {
 		return nil, ErrNothingToUndo
@@ -86,7 +92,7 @@ func (s *Session) PlanUndo(ctx context.Context, u *Undo, objects Objects, ignore
 			err = p.checkUnused(c, ignoreOwnPods)
 		}
 		if err != nil {
-			refused.add(claim, err)
+			refused.add(hostVolumeOf(u.entriesOf(claim)[0]), err)
 			continue
 		}
 		p.Changes = append(p.Changes, c)
@@ -97,19 +103,31 @@ func (s *Session) PlanUndo(ctx context.Context, u *Undo, objects Objects, ignore
 	return p, nil
 }
 
+func (u *Undo) entriesOf(claim string) undolog.Entries {
+	return u.entries.Filter(func(e undolog.Entry) bool { return e.Claim == claim })
+}
+
+// hostVolumeOf returns the volume of an entry. For a claim, the result has only the name.
+func hostVolumeOf(e undolog.Entry) *Volume {
+	if e.IsFile {
+		return HostFile(e.Claim)
+	}
+	return HostDirectory(e.Claim)
+}
+
 // planUndo plans the undo of one volume. The volume has several entries if its restore was repeated after an
 // interruption. The first replacement that took effect has the data from before the restore.
 func (p *Plan) planUndo(ctx context.Context, u *Undo, claim string, objects Objects) (_ *Change, err error) {
-	entries := u.entries.Filter(func(e undolog.Entry) bool { return e.Claim == claim })
+	entries := u.entriesOf(claim)
 	first := entries[0]
-	v := HostDirectory(first.Claim)
+	v := hostVolumeOf(first)
 	if !filepath.IsAbs(first.Claim) {
 		v, err = objects.Find(first.Claim)
 		if err != nil {
 			return nil, err
 		}
 	}
-	c := &Change{Target: Target{Volume: v}, Action: Leave}
+	c := &Change{Target: Target{Volume: v, Only: first.Only, Foreign: u.Foreign[claim]}, Action: Leave}
 	switch {
 	case first.ClaimUID != "" && first.ClaimUID != string(v.ClaimUID):
 		return nil, errors.New(`the claim has been created again since the restore: see "holdfast disks" for its former data`)
@@ -123,7 +141,7 @@ func (p *Plan) planUndo(ctx context.Context, u *Undo, claim string, objects Obje
 	if err := p.place(ctx, c, nil); err != nil {
 		return nil, err
 	}
-	if c.at.path != first.Path {
+	if c.at.path != first.Path || (first.IsFile && !slices.Equal(c.at.only(), first.Only)) {
 		return nil, fmt.Errorf("its volume has moved from %s since the restore", first.Path)
 	}
 	top, err := openFilesystem(ctx, v, c.at.path, false)
@@ -186,10 +204,11 @@ func (p *Plan) planReturn(c *Change, e undolog.Entry, top string) error {
 	c.Action = Replace
 	c.undoes = &e
 	c.newVolume = e.Whole
+	c.Only = e.Only
 	former := findRetained(e, top)
 	for _, path := range e.Unchanged {
 		switch {
-		case e.Whole:
+		case e.Whole, !c.overlaps(filepath.Join(c.at.path, path)):
 		case treetar.Occupies(former, path):
 			// The restore has replaced a parent of the path, such as a symlink, so the undo does too.
 			c.notef("the excluded path %s is replaced too, because the former data needs its place", path)
@@ -201,9 +220,13 @@ func (p *Plan) planReturn(c *Change, e undolog.Entry, top string) error {
 	if err := p.findEnclaves(c); err != nil {
 		return err
 	}
-	c.neighbors = p.session.neighbors(c.Volume, c.at.path)
+	c.neighbors = p.session.neighbors(c.Volume, c.at.data())
 	for _, enclave := range c.enclaves {
-		if e.Whole || treetar.Occupies(former, enclave.path) {
+		switch {
+		case !e.Whole && !treetar.Occupies(former, enclave.path):
+		case enclave.isForeign:
+			return fmt.Errorf("the undo would also replace %s, which is %s: %s", enclave.path, enclave.description, c.wholeRemedy("undo the restore of"))
+		default:
 			return fmt.Errorf("%s is now %s, and is in the way of the former data: move or unmount it", filepath.Join(c.at.path, enclave.path), enclave.description)
 		}
 	}

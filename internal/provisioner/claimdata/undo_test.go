@@ -28,7 +28,7 @@ func (n *testNode) undo() error { return n.undoAccepting(false) }
 
 func (n *testNode) undoAccepting(changed bool) error {
 	s := n.open(SessionConfig{})
-	undo, err := s.LastRestore(allUsed)
+	undo, err := s.LastRestore("", allUsed)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func TestUndoOnDevice(t *testing.T) {
 	onDisk(t, v, func(dir string) { wantFiles(t, dir, files{"new": "monday", "media/film": "x"}) })
 
 	s := n.open(SessionConfig{Agent: &recordingAgent{}})
-	undo, err := s.LastRestore(allUsed)
+	undo, err := s.LastRestore("", allUsed)
 	testkit.Must(t, err)
 	plan, err := s.PlanUndo(t.Context(), undo, n.objects, false)
 	testkit.Must(t, err)
@@ -249,7 +249,7 @@ func TestTrashMakesRoomForTheNextRestore(t *testing.T) {
 	n.wantStep("will be ERASED from the trash")
 
 	testkit.Must(t, n.undo())
-	if earlier, err := New(n.cfg).LastRestore(allUsed); err != nil || !earlier.LacksData() {
+	if earlier, err := New(n.cfg).LastRestore("", allUsed); err != nil || !earlier.LacksData() {
 		t.Errorf("the first restore appears to have its former data: %v", err)
 	}
 	wantError(t, n.undo(), "erased to free space")

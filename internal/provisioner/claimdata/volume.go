@@ -124,6 +124,9 @@ func (v *Volume) dirName() string {
 
 func (v *Volume) storageClass() string { return ptr.Deref(v.Spec.StorageClassName, "") }
 
+// isHostPath reports whether the volume is at a path that Holdfast does not manage, and that containers may reach.
+func (v *Volume) isHostPath() bool { return v.Kind == Path || v.Kind == File }
+
 // fromBackup reports whether the volume's API objects are in a backup, and not in the node's store.
 func (v *Volume) fromBackup() bool { return v.pv == nil }
 
@@ -218,6 +221,20 @@ func (o Objects) Claim(name string) *corev1.PersistentVolumeClaim {
 		}
 	}
 	return nil
+}
+
+// Locate returns the directory or device of a claim or a host path, joined with a subPath and without symlinks. For a
+// claim without a volume on this host, the claim's name takes the place of the directory.
+func (g *Gate) Locate(objects Objects, name, subPath string) string {
+	top := g.confine(name)
+	if !filepath.IsAbs(name) {
+		v, err := objects.Find(name)
+		if err != nil {
+			return filepath.Join(name, subPath)
+		}
+		top = g.pathOf(v)
+	}
+	return g.mounts().Resolve(filepath.Join(top, subPath))
 }
 
 // Find returns the volume of the claim NAMESPACE/NAME.

@@ -180,16 +180,23 @@ func (a *agent) pods() (pods []*corev1.Pod) {
 		}
 		pod := &corev1.Pod{Status: corev1.PodStatus{Phase: corev1.PodRunning}}
 		pod.Name, pod.UID = app.Name, types.UID(app.Name)
-		add := func(source corev1.VolumeSource) {
-			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{VolumeSource: source})
+		add := func(volume string, source corev1.VolumeSource) {
+			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: volume, VolumeSource: source})
+			mounts := slices.DeleteFunc(slices.Clone(app.Mounts), func(m control.Mount) bool { return m.Volume != volume })
+			if len(mounts) == 0 && source.HostPath != nil {
+				mounts = []control.Mount{{}}
+			}
+			for _, m := range mounts {
+				pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{VolumeMounts: []corev1.VolumeMount{{Name: volume, SubPath: m.SubPath}}})
+			}
 		}
 		for _, claim := range app.Claims {
 			namespace, name, _ := strings.Cut(claim, "/")
 			pod.Namespace = namespace
-			add(corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}})
+			add(claim, corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}})
 		}
 		for _, v := range app.HostVolumes {
-			add(corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: v.Path}})
+			add(v.Path, corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: v.Path}})
 		}
 		pods = append(pods, pod)
 	}

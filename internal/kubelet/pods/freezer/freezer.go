@@ -85,6 +85,8 @@ type Request struct {
 	Pods []types.UID `json:"pods,omitempty"`
 	// Exclusive is for replacing the data: no running pod may use the claim.
 	Exclusive bool `json:"exclusive,omitempty"`
+	// KeepRunning is for replacing a part of the data, which the running pods do not use. No pod is frozen.
+	KeepRunning bool `json:"keepRunning,omitempty"`
 }
 
 func (r Request) claims() []string { return append([]string{r.Claim}, r.MoreClaims...) }
@@ -105,9 +107,11 @@ func (f *Freezer) WithLock(ctx context.Context, r Request, use func(ctx context.
 		return err
 	}
 	defer func() { err = errors.Join(err, f.remove(lock)) }()
-	running, err := f.freeze(ctx, r, lock)
-	if err != nil {
-		return err
+	var running []*v1.Pod
+	if !r.KeepRunning {
+		if running, err = f.freeze(ctx, r, lock); err != nil {
+			return err
+		}
 	}
 	if len(running) > 0 {
 		f.cfg.Log.Info("froze the pods of a claim", "claim", r.Claim, "count", len(running))

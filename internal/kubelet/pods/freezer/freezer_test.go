@@ -151,6 +151,20 @@ func TestNewPodWaits(t *testing.T) {
 	})
 }
 
+func TestLockThatKeepsPodsRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(pod("db", "a"))
+		end := w.lock(t.Context(), Request{Claim: "ns/a", KeepRunning: true})
+		w.wantFrozen(t)
+		if err := w.lock(t.Context(), Request{Claim: "ns/a"})(); err == nil {
+			t.Error("a backup has got the claim")
+		}
+		if err := end(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestTerminationEndsTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(pod("db", "a"), pod("reader", "a"))

@@ -4,6 +4,7 @@
 package undolog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -45,11 +46,16 @@ type Entry struct {
 	Restore int64 `json:"restore,omitempty"`
 	State   State `json:"state"`
 
-	// Claim is NAMESPACE/NAME, or the path of a host directory.
+	// Claim is NAMESPACE/NAME, or the path of a host directory or, with IsFile, of a single file.
 	Claim    string `json:"claim"`
 	ClaimUID string `json:"claimUID,omitempty"`
+	IsFile   bool   `json:"file,omitempty"`
+	// Application is set if the restore was that of one application.
+	Application string `json:"application,omitempty"`
 	// Path is the volume's directory or device, without symlinks.
 	Path string `json:"path"`
+	// Only, if not empty, lists the only paths inside the volume that were replaced.
+	Only []string `json:"only,omitempty"`
 	// Unchanged lists the paths inside the volume that were not replaced.
 	Unchanged []string `json:"unchanged,omitempty"`
 	// WasEmpty indicates that the volume had no data to retain.
@@ -156,8 +162,35 @@ func (all Entries) Prune() Entries {
 type Log string
 
 type content struct {
-	Version int     `json:"version"`
-	Entries Entries `json:"entries"`
+	Version int           `json:"version"`
+	Entries []storedEntry `json:"entries"`
+}
+
+// A storedEntry with Only has its Restore in PartOf. A release that does not know Only would undo the entry by replacing
+// the whole volume. It now finds data that no undo brings back, and merely lets that data expire.
+type storedEntry struct {
+	Entry
+	PartOf int64 `json:"partOf,omitempty"`
+}
+
+func encode(entries Entries) content {
+	c := content{Version: version}
+	for _, e := range entries {
+		stored := storedEntry{Entry: e}
+		if len(e.Only) > 0 {
+			stored.Restore, stored.PartOf = 0, e.Restore
+		}
+		c.Entries = append(c.Entries, stored)
+	}
+	return c
+}
+
+func (c content) decode() (entries Entries) {
+	for _, stored := range c.Entries {
+		stored.Restore = cmp.Or(stored.Restore, stored.PartOf)
+		entries = append(entries, stored.Entry)
+	}
+	return entries
 }
 
 func (l Log) file() string { return filepath.Join(string(l), fileName) }
@@ -168,7 +201,7 @@ func (l Log) Read() (Entries, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return c.Entries, err
+	return c.decode(), err
 }
 
 // Update replaces the entries by the result of change, atomically and durably.
@@ -194,7 +227,7 @@ func (l Log) Update(change func(Entries) Entries) error {
 	if len(entries) == 0 {
 		return filetree.Remove(l.file())
 	}
-	return statefile.Save(l.file(), content{Version: version, Entries: entries})
+	return statefile.Save(l.file(), encode(entries))
 }
 
 // SetState updates the state of one entry.
