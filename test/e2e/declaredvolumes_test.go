@@ -67,6 +67,7 @@ func TestDataInAnImageVolume(t *testing.T) {
 		n.write(name+".yaml", workload(name, root+", env: [{name: A, value: b}]", ""))
 		n.awaitState(name, "Held", "would lose its files in /data/tables")
 	}
+	n.fails("holdfast backup --volumes "+t.TempDir()+"/backup", "/data/tables of Deployment default/db")
 	n.fails("holdfast stop db", "/data/tables")
 	n.fails("holdfast restart db", "/data/tables")
 

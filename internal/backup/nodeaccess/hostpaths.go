@@ -90,7 +90,6 @@ func (a Access) HostUsage(ctx context.Context, inStore coverage.HostUsage) (cove
 	static, errStatic := a.staticHostVolumes(ctx)
 	usage := withApplications(inStore, apps)
 	usage.Volumes = append(usage.Volumes, static...)
-	usage.InImages = a.imageGaps(ctx)
 	if errApps != nil || errStatic != nil || !areComplete(apps) {
 		record, err := loadHostPaths(a.Node.Root)
 		if err != nil {

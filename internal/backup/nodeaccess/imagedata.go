@@ -10,6 +10,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
 
+// BackupUsage is HostUsage with the data in images. That needs the agent's report, which only a backup waits for.
+func (a Access) BackupUsage(ctx context.Context, inStore coverage.HostUsage) (coverage.HostUsage, error) {
+	usage, err := a.HostUsage(ctx, inStore)
+	usage.InImages = a.imageGaps(ctx)
+	return usage, err
+}
+
 // imageGaps returns a gap for each VOLUME of an image in which a running container has data.
 func (a Access) imageGaps(ctx context.Context) (gaps []coverage.Gap) {
 	ctx, cancel := context.WithTimeout(ctx, AgentTimeout)

@@ -81,7 +81,7 @@ func Read(ctx context.Context, node nodeaccess.Access, store string, options Opt
 	if err != nil {
 		return nil, err
 	}
-	host, err := node.HostUsage(ctx, contents.Host)
+	host, err := node.BackupUsage(ctx, contents.Host)
 	if err != nil {
 		return nil, err
 	}

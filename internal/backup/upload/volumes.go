@@ -31,7 +31,7 @@ func (u *job) storeParts(ctx context.Context, batches chan<- batch) (err error) 
 	if err != nil {
 		return err
 	}
-	u.store.Host, err = u.HostUsage(ctx, u.store.Host)
+	u.store.Host, err = u.BackupUsage(ctx, u.store.Host)
 	if err != nil {
 		return err
 	}
