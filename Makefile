@@ -3,7 +3,7 @@
 SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
-# Without a tag, the version is a prerelease of the next one: v0.12.0-dev.TIME.gCOMMIT.
+# Without a tag, the version is a prerelease of the next one: v0.13.0-dev.TIME.gCOMMIT.
 NEXT        := $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/version/version.go)
 # Under sudo, git must not rewrite the user's index, which "git diff" and "git describe --dirty" would.
 export GIT_OPTIONAL_LOCKS := 0
@@ -29,7 +29,7 @@ LINT        := $(BIN)/tools/golangci-lint
 CLUSTER     := $(addprefix $(BIN)/tools/,kubectl controlplane)
 PEERS       := $(CLUSTER) $(addprefix $(BIN)/tools/,helm kubeadm upstream-kubelet vpa-recommender)
 # The last release, which tests upgrade from.
-LAST_RELEASE := $(BIN)/tools/v0.11.0
+LAST_RELEASE := $(BIN)/tools/v0.12.0
 AS_ROOT     := $(filter 0,$(shell id -u))
 ON_DEBIAN   := $(shell grep -sx ID=debian /etc/os-release)
 ROOT_DIR    ?= /var/lib/holdfast
@@ -358,7 +358,7 @@ $(BIN)/tools/traefik: examples/ingress/traefik.yaml
 	@$(call from-conda,traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<))
 
 $(LAST_RELEASE):
-	@./hack/build-release $(@F) c0eb4045 $@ holdfast-provisioner holdfast-metrics-server
+	@./hack/build-release $(@F) 1e43d527 $@ holdfast-provisioner holdfast-metrics-server
 
 # Debian's build of Prometheus lacks Kubernetes discovery.
 $(BIN)/tools/prometheus:

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -17,10 +19,13 @@ import (
 )
 
 // lastRelease is the only release that the tests build and run.
-const lastRelease = "v0.11.0"
+const lastRelease = "v0.12.0"
 
 // frozenBackups is the directory of a frozen host that has its backups and a token of robotUser.
 const frozenBackups = "/var/lib/backups"
+
+// frozenUploads is the host directory of the application "site".
+const frozenUploads = "/var/lib/uploads"
 
 const robotUser = "system:serviceaccount:default:robot"
 
@@ -38,6 +43,8 @@ func frozenStates() map[string]string {
 		"notes":             "Good",
 		"good":              "Good",
 		"chart":             "Good",
+		"site":              "Good",
+		"moved":             "Good",
 		"checking":          "Held", // its registry is gone
 		"held":              "Held",
 		"on-trial":          "OnTrial",
@@ -86,7 +93,7 @@ type frozenHost struct {
 func thaw(t *testing.T, archive, version string) frozenHost {
 	t.Helper()
 	h := frozenHost{bootedHost: newBlankHost(t), version: version, states: map[string]string{}}
-	if out, err := run(t, "", "tar", "--extract", "--xattrs", "--numeric-owner", "--file", archive, "--directory", h.Dir); err != nil {
+	if out, err := run(t, "", "tar", "--extract", "--xattrs", "--acls", "--numeric-owner", "--file", archive, "--directory", h.Dir); err != nil {
 		t.Fatalf("unpack %s: %v\n%s", archive, err, out)
 	}
 	for name, state := range frozenStates() {
@@ -110,6 +117,15 @@ func (h frozenHost) testRootDirectory() {
 	h.eventually(`test -z "$(holdfast kubectl get configmap gone --ignore-not-found 2>&1)"`)
 	h.eventually("holdfast kubectl get pvc notes -o yaml | grep holdfast.dev/applied-as")
 
+	// The record of the move says that the old claim is outdated, so the node holds an edit that returns to it.
+	if _, ok := h.states["moved"]; ok {
+		h.must("sed -i 's/claimName: moved-to/claimName: moved-from/' " + instance.DefaultRoot + "/manifests/moved.yaml")
+		h.states["moved"] = "Held"
+		if err := await(h.checkStates); err != nil {
+			h.t.Error(err)
+		}
+	}
+
 	// The next backup must not inherit the zeros that this release has stored for a file.
 	if h.version == "v0.4.0" {
 		const claim = "/holdfast/claims/default/notes"
@@ -123,7 +139,7 @@ func (h frozenHost) testRestore(source string) {
 	if h.version == "v0.1.0" || h.version == "v0.2.0" { // their backups have no volumes
 		h.must("cd " + instance.DefaultRoot + "; ls | grep -vx -e volumes -e disk-records | xargs rm -r")
 	} else {
-		h.must("rm -r " + instance.DefaultRoot)
+		h.must("rm -rf " + instance.DefaultRoot + " " + frozenUploads)
 	}
 	restored := h.must("holdfast restore " + source)
 	_, start, found := strings.Cut(restored, "Start it with: ")
@@ -134,7 +150,7 @@ func (h frozenHost) testRestore(source string) {
 	h.wantEverything()
 }
 
-// wantEverything checks the volume, the Secret, the token and the applications.
+// wantEverything checks the volumes, the Secret, the token and the applications.
 func (h frozenHost) wantEverything() {
 	h.t.Helper()
 	h.wantPrinted("holdfast kubectl get secret precious -o 'go-template={{.data.key | base64decode}}'", "value")
@@ -147,11 +163,33 @@ func (h frozenHost) wantEverything() {
 	if _, ok := h.states["good"]; ok {
 		h.eventually("holdfast kubectl exec deployment/good -- /demo echo")
 	}
+	if _, ok := h.states["moved"]; ok {
+		h.eventually("holdfast kubectl exec deployment/moved -- /demo cat /data/row | grep -x 'moved by " + h.version + "'")
+	}
+	if _, ok := h.states["site"]; ok {
+		h.wantDirectories()
+	}
 	if err := await(h.checkStates); err != nil {
 		h.t.Fatal(err)
 	}
 	if _, ok := h.states["chart"]; ok {
 		h.wantNoPassword()
+	}
+}
+
+// wantDirectories checks the host directories that the application "site" writes, and the one that it reads.
+func (h frozenHost) wantDirectories() {
+	h.t.Helper()
+	const cat = "holdfast kubectl exec deployment/site -- /demo cat "
+	h.eventually(cat + "/uploads/photo | grep -x 'photo of " + h.version + "'")
+	h.wantPrinted(cat+"/data/row", "row of "+h.version)
+	h.wantPrinted(cat+"/html/index.html", "page")
+
+	const html = instance.DefaultRoot + "/manifests/files/html"
+	h.wantPrinted("stat --format '%u:%g %a' "+html, "1000:1001 750")
+	h.must("test -d " + html + "/empty")
+	if _, err := unix.Getxattr(filepath.Join(h.Dir, html, "index.html"), "system.posix_acl_access", nil); err != nil {
+		h.t.Errorf("read the ACL of index.html: %v", err)
 	}
 }
 

@@ -17,7 +17,7 @@
 //
 // A failure prints its seed, the commands of each step, and a plan that replays it:
 //
-//	make build bin/tools/v0.11.0
+//	make build bin/tools/v0.12.0
 //	sudo go test -tags full ./test/lifetime -v -timeout 0 -seeds 7,8
 //	sudo go test -tags full ./test/lifetime -v -timeout 0 -plan 'install:current add:db backup delete-claim:db restore:0'
 //

@@ -28,7 +28,7 @@ type backup struct {
 type version string
 
 const (
-	lastRelease version = "v0.11.0"
+	lastRelease version = "v0.12.0"
 	current     version = "current" // the binary under test
 )
 

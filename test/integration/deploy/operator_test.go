@@ -30,7 +30,7 @@ import (
 const (
 	checkout = "../../.."
 	// lastRelease is the release that TestOperator upgrades from. Its programs are in bin/tools.
-	lastRelease, lastReleaseCommit = "v0.11.0", "c0eb4045"
+	lastRelease, lastReleaseCommit = "v0.12.0", "1e43d527"
 	// nextRelease is the tag under which it pushes the checkout's programs.
 	nextRelease = "v9.0.0"
 )
