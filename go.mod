@@ -4,7 +4,7 @@ go 1.26.8
 
 require (
 	filippo.io/age v1.2.1
-	github.com/chromedp/cdproto v0.162.7
+	github.com/chromedp/cdproto v0.162.11
 	github.com/chromedp/chromedp v0.24.9
 	github.com/cockroachdb/datadriven v1.0.3
 	github.com/container-storage-interface/spec v1.13.0
