@@ -71,7 +71,7 @@ func TestHasIntactCopy(t *testing.T) {
 		want   bool
 	}{
 		"retained":     {func(*testNode, *Volume) error { return nil }, true},
-		"in the trash": {remove, true},
+		"in the trash": {remove, false},
 		"lost":         {func(_ *testNode, v *Volume) error { return os.RemoveAll(filepath.Dir(v.Path)) }, false},
 		"emptied":      {func(_ *testNode, v *Volume) error { return os.Remove(filepath.Join(v.Path, "old")) }, false},
 		"damaged":      {func(_ *testNode, v *Volume) error { return os.RemoveAll(v.Path) }, false},

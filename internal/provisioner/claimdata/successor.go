@@ -95,16 +95,16 @@ func (g *Gate) Unbound(ctx context.Context, objects Objects) (omitted []Omission
 	return omitted
 }
 
-// HasIntactCopy reports whether a pool or its trash has the data of a backup's volume, and that
-// data is readable. An image file that is not mounted does not count, because its content is
-// unknown.
+// HasIntactCopy reports whether a pool keeps the data of a backup's volume, and that data is readable.
+// The trash does not count, because it is erased within days. Nor does an image file that is not mounted,
+// because its content is unknown.
 func (g *Gate) HasIntactCopy(ctx context.Context, v *Volume) bool {
 	if v.Kind != Directory {
 		return false
 	}
 	entries, _ := g.allEntries(ctx) // an unreadable pool has no intact copy
 	return slices.ContainsFunc(entries, func(e poolEntry) bool {
-		isIntact := e.Err == nil && !e.Detached && !e.Empty
+		isIntact := e.Err == nil && !e.deleted && !e.Detached && !e.Empty
 		return isIntact && dirpool.VolumeName(e.name) == dirpool.VolumeName(v.dirName())
 	})
 }
