@@ -35,9 +35,10 @@ you set does.
 With --commit, the node first fetches its repository until the ref points to that
 commit. Without a name, only the repository's applications then count.
 
-The states are those of "holdfast status". The exit code is 0 if every application
-is Good, 4 if one is not, 124 after the timeout, 3 if the node is not running, and
-1 after another error, such as a later commit that has replaced the awaited one.`,
+The states are those of "holdfast status", except that the problems of backups do
+not count. The exit code is 0 if every application is Good, 4 if one is not, 124
+after the timeout, 3 if the node is not running, and 1 after another error, such
+as a later commit that has replaced the awaited one.`,
 		Example: `  cp shop.yaml /var/lib/holdfast/manifests && holdfast wait shop
   holdfast wait --commit "$(git rev-parse HEAD)" --timeout 30m
   holdfast wait --kubeconfig ci.kubeconfig shop   # from another host`,

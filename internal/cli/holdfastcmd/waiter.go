@@ -170,7 +170,18 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 	if source, ok := findRepository(report); ok && w.commit != "" && !w.isAwaited(source.Repository.Applied) {
 		return outcome{}, w.errReplaced(source.Repository.Applied)
 	}
-	return w.withDataGrace(w.evaluate(report, apps)), nil
+	return w.withDataGrace(w.evaluate(withoutBackupProblems(*report), apps)), nil
+}
+
+// withoutBackupProblems returns a report without the gaps and failures of backups. They say nothing about a change
+// or its pods, and a deployment must not fail for them.
+func withoutBackupProblems(report control.Report) *control.Report {
+	isOfBackups := func(p health.Problem) bool {
+		return slices.Contains([]health.Code{health.BackupIncomplete, health.BackupOverdue, health.HostPathNotBackedUp}, p.Code)
+	}
+	report.Problems = slices.DeleteFunc(slices.Clone(report.Problems), isOfBackups)
+	report.Silenced = slices.DeleteFunc(slices.Clone(report.Silenced), isOfBackups)
+	return &report
 }
 
 // withDataGrace leaves a failure pending for dataGrace after a pod was first seen to wait for data.

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 )
@@ -98,6 +99,16 @@ func TestWait(t *testing.T) {
 	incomplete := func(r *control.Report) {
 		r.Warnings = []health.Problem{{Code: health.StatusIncomplete, Severity: health.Warning, Message: "no API"}}
 	}
+	backupGaps := func(r *control.Report) {
+		app := &r.Applications[0]
+		app.Claims, app.HostVolumes = []string{"a/db"}, []hostvolume.Volume{{Path: "/srv/films"}}
+		claim := health.ParseObject("PersistentVolumeClaim a/db")
+		r.AddProblems(
+			health.Problem{Code: health.HostPathNotBackedUp, Severity: health.Error, Object: health.Object{Kind: "Host"}, Field: "/srv/films"},
+			health.Problem{Code: health.BackupIncomplete, Severity: health.Error, Object: claim},
+			health.Problem{Code: health.BackupOverdue, Severity: health.Error, Object: claim},
+		)
+	}
 	rejectsB := func(r *control.Report) { r.Sources[0].Repository.Rejected = &control.Commit{Name: "b"} }
 	localFailure := func(r *control.Report) {
 		r.Applications = append(r.Applications, control.Application{Name: "wiki", State: "Failed", Files: []string{"wiki.yaml"}})
@@ -120,6 +131,9 @@ func TestWait(t *testing.T) {
 		{"degraded", "", "", reports{at("a", "Good", degraded)}, exitProblems},
 		{"degraded and named", "shop", "", reports{at("a", "Good", degraded)}, exitProblems},
 		{"degraded until it starts", "shop", "", reports{at("a", "Good", degraded, noWorkload), at("a", "Good")}, 0},
+		{"gaps in the backups", "", "", reports{at("a", "Good", backupGaps)}, 0},
+		{"gaps in the backups, and named", "shop", "", reports{at("a", "Good", backupGaps)}, 0},
+		{"degraded, with gaps in the backups", "shop", "", reports{at("a", "Good", degraded, backupGaps)}, exitProblems},
 		{"a silenced error", "shop", "", reports{at("a", "Good", silenced)}, 0},
 		{"an incomplete report", "", "", reports{at("a", "Good", incomplete), at("a", "Good", degraded)}, exitProblems},
 		{"invalid file", "", "", reports{at("a", "Good", invalidFile)}, exitProblems},
