@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
 )
 
 const (
@@ -38,6 +39,7 @@ func Find(docs []manifest.Document) []health.Problem {
 	warnings := slices.Concat(sharedNamespace(docs), sharedPorts(docs), writers.Predict(docs))
 	for _, d := range docs {
 		warnings = append(warnings, decimalModes(d)...)
+		warnings = append(warnings, ignoredExclusion(d)...)
 		switch obj := d.Object.(type) {
 		case *corev1.Service:
 			warnings = append(warnings, loopbackAddress(d, obj)...)
@@ -139,6 +141,18 @@ func defaultSize(d manifest.Document, claim *corev1.PersistentVolumeClaim) []hea
 func invalidExclusion(d manifest.Document, claim *corev1.PersistentVolumeClaim) []health.Problem {
 	if _, err := coverage.ParseExcludePaths(claim.Annotations[wellknown.BackupExcludePaths]); err != nil {
 		return warn(d, "metadata.annotations", err.Error(), "until you correct it, scheduled backups omit the whole claim")
+	}
+	return nil
+}
+
+// ignoredExclusion warns of a claim's annotation on a pod. A node finds the same in the API, which has the pods of charts too.
+func ignoredExclusion(d manifest.Document) []health.Problem {
+	pod, prefix := d.Pod()
+	if pod == nil {
+		return nil
+	}
+	if p, found := diagnosis.IgnoredExclusion(pod.Annotations, prefix); found {
+		return []health.Problem{d.Warning(p.Code, p.Field, p.Message, p.Hint)}
 	}
 	return nil
 }

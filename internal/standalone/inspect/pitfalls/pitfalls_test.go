@@ -97,6 +97,12 @@ func TestFind(t *testing.T) {
 		"a container's path as an exclusion": {
 			strings.Replace(claim("1Gi"), "labels:", "annotations: {holdfast.dev/backup-exclude: /data/cache}, labels:", 1), `invalid path "/data/cache"`,
 		},
+		"an exclusion on a template": {
+			strings.Replace(web(""), "template: {metadata: {", "template: {metadata: {annotations: {holdfast.dev/backup-exclude: cache}, ", 1), "no effect on a pod",
+		},
+		"an exclusion on a pod": {
+			strings.Replace(handwritten(pod), "labels:", "annotations: {holdfast.dev/backup-exclude: cache}, labels:", 1), "no effect on a pod",
+		},
 
 		"default size":      {claim("100Mi"), "kompose's default"},
 		"chosen size":       {claim("1Gi"), ""},

@@ -134,6 +134,7 @@ func Evaluate(in Input) []health.Problem {
 	problems = append(problems, e.resourceProblems()...)
 	problems = slices.Concat(problems, e.tlsProblems(problems), e.apiServiceProblems(problems), e.crashProblems(problems))
 	problems = append(problems, e.nextStartProblems(problems)...)
+	problems = append(problems, e.ignoredExclusions()...)
 	e.adviseRecreate(problems)
 	problems = e.withFailedApplications(problems)
 	problems = e.withSilences(problems)
