@@ -59,12 +59,14 @@ help:
 tour: ## show each of the five systems at work, without root or a container runtime
 	@CGO_ENABLED=0 ./hack/tour
 
-up: check-root deps check-host $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
+# A new node starts as soon as it can run pods, unless it may need the rest of the runtime.
+up: check-root deps check-host $(BIN)/holdfast ## install what is missing, build, and start a node on this machine
+	@umask 022 && ./runtime/build.sh $$(./hack/needs-only-pods '$(ROOT_DIR)' && echo --pods-only) $(BIN)/runtime
 	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector; STRICT=1: a skipped test fails)
-	@./test/runner/run $(if $(filter-out 0,$(STRICT)),,--allow-gaps) $(if $(filter-out 0,$(RACE)),unit,plain) smoke
+test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector; RACE=changed: as in CI; STRICT=1: a skipped test fails)
+	@./test/runner/run $(if $(filter-out 0,$(STRICT)),,--allow-gaps) $(if $(filter changed,$(RACE)),changed,$(if $(filter-out 0,$(RACE)),unit,plain)) smoke
 
 deps: ## install the packages that a build and a node need
 	@./hack/deps

@@ -8,7 +8,9 @@
 #
 # It also builds OUTDIR/helm and OUTDIR/restic, from helm/go.mod and restic/go.mod.
 #
-# Usage: runtime/build.sh OUTDIR
+# Usage: runtime/build.sh [--pods-only] OUTDIR
+#
+# --pods-only leaves out what a node does not need to run pods: Helm, restic, holdfast-git and holdfast-notify.
 #
 # A program is linked only if its inputs have changed; OUTDIR.inputs has their hashes.
 #
@@ -20,8 +22,13 @@
 # libseccomp-dev; see hack/sysroot.
 set -eu
 
+pods_only=''
+if [ "${1:-}" = --pods-only ]; then
+	pods_only=1
+	shift
+fi
 if [ $# -ne 1 ]; then
-	echo "usage: $0 OUTDIR" >&2
+	echo "usage: $0 [--pods-only] OUTDIR" >&2
 	exit 2
 fi
 mkdir -p "$1"
@@ -100,6 +107,11 @@ for plugin in main/bridge main/loopback ipam/host-local meta/portmap; do
 	build "cni/${plugin#*/}" . $plugins/plugins/$plugin "$stamp"
 done
 
+build holdfast-dns .. ./cmd/holdfast-dns -buildid=
+build demo .. ./cmd/demo -buildid=
+
+[ -z "$pods_only" ] || exit 0
+
 # In a module of its own, because it needs Holdfast's version of the Kubernetes libraries, not containerd's.
 helm=helm.sh/helm/v4
 build helm helm $helm/cmd/helm "-X $helm/internal/version.version=$(version helm $helm)"
@@ -110,5 +122,3 @@ build restic restic github.com/restic/restic/cmd/restic "" disable_grpc_modules
 
 build holdfast-notify notify . -buildid=
 build holdfast-git git . -buildid=
-build holdfast-dns .. ./cmd/holdfast-dns -buildid=
-build demo .. ./cmd/demo -buildid=
