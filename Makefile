@@ -64,6 +64,8 @@ up: check-root deps check-host $(BIN)/holdfast ## install what is missing, build
 	@umask 022 && ./runtime/build.sh $$(./hack/needs-only-pods '$(ROOT_DIR)' && echo --pods-only) $(BIN)/runtime
 	@command -v holdfast >/dev/null || ln -sfv '$(abspath $(BIN))/holdfast' $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
+	@[[ -e $(BIN)/runtime/helm ]] || echo 'The node can run pods now. Charts, backups, git and notifications need the programs that follow.'
+	@umask 022 && ./runtime/build.sh $(BIN)/runtime
 
 test: $(if $(AS_ROOT),deps-smoke check-host $(BIN)/holdfast runtime $(BIN)/tools/kubectl,deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing (RACE=1: with the race detector; RACE=changed: as in CI; STRICT=1: a skipped test fails)
 	@./test/runner/run $(if $(filter-out 0,$(STRICT)),,--allow-gaps) $(if $(filter changed,$(RACE)),changed,$(if $(filter-out 0,$(RACE)),unit,plain)) smoke
@@ -93,7 +95,7 @@ $(BIN)/holdfast-kubelet: tags := grpcnotrace
 # sudo keeps the user's umask, with which only root might be able to run the programs.
 .PHONY: $(programs)
 $(programs):
-	@echo "Building $@$(if $(wildcard $(programs)),, (the first build compiles Kubernetes' libraries: 10 to 25 minutes on two cores))"
+	@echo "Building $@$(if $(wildcard $(programs)),, (the first build compiles Kubernetes' libraries: 6 to 20 minutes on two cores))"
 	@umask 022 && CGO_ENABLED=0 ./hack/go-progress build $(if $(tags),-tags $(tags)) -ldflags '$(LDFLAGS)' -o $@ ./cmd/$(@F)
 
 runtime: ## build containerd, its shim, runc, the CNI plugins, Helm and restic into bin/runtime

@@ -25,12 +25,15 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+          fetch-depth: 0 # the history says which packages have changed
       - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
       # The tests on real parts need root. -E keeps HOME, and with it Go's caches.
       - name: Lint, verify and test
+        env:
+          HOLDFAST_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
         run: sudo -E env "PATH=$PATH" .ci/run
       - name: Hand the caches back for saving
         if: always()
@@ -54,7 +57,7 @@ jobs:
         run: sudo chown -R "$USER" "$(go env GOCACHE)" "$(go env GOMODCACHE)"
 
   # The full tier needs Debian: the guest's kernel and root file system, the images' tools and
-  # Chromium come from the host's release.
+  # Chromium come from the host's release. Its unit layer gives the race detector the unchanged packages too.
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     strategy:

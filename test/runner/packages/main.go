@@ -2,13 +2,18 @@
 //
 // Build tags select the tests of a tier; this command only divides the packages
 // among the layers, by what they import.
+//
+// The race detector needs a second build of all that a test links. With -changed, a package that links the clientset
+// gets the detector only if one of its files has changed, and always runs without it.
 package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 )
@@ -22,6 +27,7 @@ const (
 	// Compiling the API server and upstream's registries a second time, for the race
 	// detector, would double the time and the disk space that a first run takes. "make race" does it.
 	registries = "k8s.io/kubernetes/pkg/registry/core/pod"
+	clientset  = "k8s.io/client-go/kubernetes"
 	// In Go 1.26 all timers of a bubble share one context of the race detector, which crashes when
 	// two threads fire timers at once (go.dev/issue/78156). Such packages run with -cpu 1.
 	synctest = "testing/synctest"
@@ -34,9 +40,9 @@ type layer struct {
 }
 
 var layers = map[string]layer{
-	"race":        {"", func(p pkg) bool { return !p.links(registries) && !p.links(synctest) }},
-	"synctest":    {"", func(p pkg) bool { return !p.links(registries) && p.links(synctest) }},
-	"norace":      {"", func(p pkg) bool { return p.links(registries) }},
+	"race":        {"", func(p pkg) bool { return p.getsDetector() && !p.links(synctest) }},
+	"synctest":    {"", func(p pkg) bool { return p.getsDetector() && p.links(synctest) }},
+	"norace":      {"", func(p pkg) bool { return p.links(registries) || p.isSelective }},
 	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && p.path != lifetime && !p.inGuest() }},
 	"e2e":         {"full", func(p pkg) bool { return p.path == e2e }},
 	"lifetime":    {"full", func(p pkg) bool { return p.path == lifetime }},
@@ -47,23 +53,60 @@ var layers = map[string]layer{
 type pkg struct {
 	path string
 	deps []string // of its test binary
+	// isSelective is set if the package gets the race detector only when it has changed.
+	isSelective bool
+	hasChanged  bool
 }
 
 func (p pkg) links(path string) bool { return slices.Contains(p.deps, path) }
 func (p pkg) inGuest() bool          { return strings.HasPrefix(p.path+"/", guest+"/") }
+func (p pkg) getsDetector() bool     { return !p.links(registries) && (!p.isSelective || p.hasChanged) }
 
 func main() {
-	l, ok := layers[os.Args[len(os.Args)-1]]
+	changed := flag.String("changed", "", "a file that lists the changed files, one on each line")
+	flag.Parse()
+	l, ok := layers[flag.Arg(0)]
 	if !ok {
-		fmt.Fprintln(os.Stderr, "usage: packages race|synctest|norace|integration|e2e|lifetime|guest")
+		fmt.Fprintln(os.Stderr, "usage: packages [-changed FILE] race|synctest|norace|integration|e2e|lifetime|guest")
 		os.Exit(2)
 	}
-	all, err := list(context.Background(), l.tags)
-	if err != nil {
+	if err := run(context.Background(), l, *changed); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
+}
+
+func run(ctx context.Context, l layer, changedList string) error {
+	all, err := list(ctx, l.tags)
+	if err != nil {
+		return err
+	}
+	if changedList != "" {
+		files, err := os.ReadFile(changedList)
+		if err != nil {
+			return err
+		}
+		markChanges(all, strings.Split(string(files), "\n"))
+	}
 	fmt.Println(strings.Join(l.paths(all), "\n"))
+	return nil
+}
+
+// markChanges limits the race detector to the changed packages, among those that link the clientset. files are
+// relative to the module's directory. A file in testdata belongs to the package above it.
+func markChanges(all []pkg, files []string) {
+	changed := map[string]bool{}
+	for _, file := range files {
+		dir, _, isData := strings.Cut(file, "/testdata/")
+		if !isData {
+			dir = path.Dir(file)
+		}
+		changed[module+dir] = true
+	}
+	for i, p := range all {
+		all[i].isSelective = p.links(clientset)
+		all[i].hasChanged = changed[p.path]
+	}
 }
 
 // paths returns those of the packages that the layer runs.
@@ -91,7 +134,7 @@ func list(ctx context.Context, tags string) ([]pkg, error) {
 	for line := range strings.Lines(string(out)) {
 		binary, deps, _ := strings.Cut(line, " ")
 		if path, isTest := strings.CutSuffix(binary, ".test"); isTest {
-			all = append(all, pkg{path, strings.Fields(deps)})
+			all = append(all, pkg{path: path, deps: strings.Fields(deps)})
 		}
 	}
 	return all, nil

@@ -71,12 +71,44 @@ func TestUnitLayers(t *testing.T) {
 	} {
 		var got []string
 		for name, l := range layers {
-			if l.selects(pkg{module + "internal/example", deps}) {
+			if l.selects(pkg{path: module + "internal/example", deps: deps}) {
 				got = append(got, name)
 			}
 		}
 		if !slices.Equal(got, []string{want}) {
 			t.Errorf("a package that links %v is in the layers %v, want %s", deps, got, want)
 		}
+	}
+}
+
+// TestChangedPackages checks which packages lose the race detector, and that each still runs in some layer.
+func TestChangedPackages(t *testing.T) {
+	for name, test := range map[string]struct {
+		deps    []string
+		changed string
+		want    []string
+	}{
+		"no clientset":               {nil, "README.md", []string{"race"}},
+		"no clientset, synctest":     {[]string{synctest}, "README.md", []string{"synctest"}},
+		"nothing has changed":        {[]string{clientset}, "", []string{"norace"}},
+		"a subpackage has changed":   {[]string{clientset}, "internal/example/sub/a.go", []string{"norace"}},
+		"its code has changed":       {[]string{clientset}, "internal/example/a.go", []string{"norace", "race"}},
+		"its testdata has changed":   {[]string{clientset, synctest}, "internal/example/testdata/a/b.txt", []string{"norace", "synctest"}},
+		"the API server has changed": {[]string{clientset, registries}, "internal/example/a.go", []string{"norace"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			all := []pkg{{path: module + "internal/example", deps: test.deps}}
+			markChanges(all, []string{test.changed})
+			var got []string
+			for name, l := range layers {
+				if l.selects(all[0]) {
+					got = append(got, name)
+				}
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, test.want) {
+				t.Errorf("got the layers %v, want %v", got, test.want)
+			}
+		})
 	}
 }
