@@ -35,10 +35,13 @@ func VolumesOfApplication(ctx context.Context, in *instance.Instance, name strin
 	}
 	err = nodeaccess.With(in, func(a nodeaccess.Access) error {
 		objects, err := a.Objects(ctx)
-		if err == nil {
-			data = coverage.OfApplication(apps[i], apps, func(volume, subPath string) string { return a.Gate.Locate(objects, volume, subPath) })
+		if err != nil {
+			return err
 		}
-		return err
+		locate := func(volume, subPath string) string { return a.Gate.Locate(objects, volume, subPath) }
+		apps = coverage.WithListedPaths(apps, a.Settings.Backups.Paths, locate)
+		data = coverage.OfApplication(apps[i], apps, locate)
+		return nil
 	})
 	return data, err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
+	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -89,7 +90,7 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 
 	done := RestoredClaims{Index: r.Index, Only: map[string][]string{}}
 	for _, v := range r.AllVolumes() {
-		if !slices.Contains(claims, v.Claim) {
+		if !slices.Contains(claims, v.Claim) && !c.isMissingInside(v, claims) {
 			continue
 		}
 		target, isInBackup, err := f.target(ctx, v)
@@ -113,6 +114,15 @@ func Claims(ctx context.Context, c ClaimConfig, claims []string, source Source) 
 		maps.Copy(done.Only, selected)
 	}
 	return done, f.withExcludeHint(err)
+}
+
+// isMissingInside reports whether a backup's volume is inside one of the selected host directories, and is missing on
+// the host. The backup of that directory does not have its files, and its pod would otherwise start without them.
+func (c ClaimConfig) isMissingInside(v *claimdata.Volume, selected []string) bool {
+	isInside := func(dirs []string) bool {
+		return slices.ContainsFunc(dirs, func(dir string) bool { return filepath.IsAbs(dir) && fspath.Within(v.Claim, dir) })
+	}
+	return c.Application == "" && isInside(selected) && !isInside(c.Exclude) && !exists(v.Path)
 }
 
 // readUpToVolumes checks that a backup can serve the restore, and reads what precedes its volumes.

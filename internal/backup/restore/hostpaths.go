@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -25,6 +27,19 @@ var (
 type LeftHostPath struct {
 	archive.Part
 	Cause error
+}
+
+// addHostDirectories tells a session of the directories that a volume around them must not replace: those of the
+// backup, and those that pods have begun to write since.
+func (r *restoration) addHostDirectories(session *claimdata.Session, writtenThen, writtenNow []string) {
+	for _, v := range r.backup.HostDirectories() {
+		session.AddHostDirectory(v)
+	}
+	for _, path := range sets.List(sets.New(writtenNow...).Delete(writtenThen...)) {
+		if !r.backup.Has(path) {
+			session.AddHostDirectory(claimdata.HostDirectory(path))
+		}
+	}
 }
 
 // plan returns one plan for all volumes of the backup, apart from the host directories that it leaves unchanged.

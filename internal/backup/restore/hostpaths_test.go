@@ -80,6 +80,34 @@ func testNodeRestoresHostDirectories(t *testing.T, backUp func(*host)) {
 	h.WantNote(present, inner)
 }
 
+func TestNodeRestoreLeavesALaterVolumeInsideADirectory(t *testing.T) {
+	h := newHostWithDirectories(t, "srv")
+	outer, later := h.Disk+"/srv", h.Disk+"/srv/blog"
+	h.backUpToRepository()
+	h.WriteNote(present, outer, later)
+	h.AddWorkload("blog", later, "")
+	h.Stop()
+
+	h.mustRestoreNode(NodeConfig{Conflict: claimdata.Overwrite})
+	h.WantNote(saved, outer)
+	h.WantNote(present, later)
+}
+
+func TestDirectoryReturnsWithTheMissingVolumesInsideIt(t *testing.T) {
+	h := newHostWithDirectories(t, "site")
+	outer, missing, used := h.Disk+"/site", h.Disk+"/site/db", h.Disk+"/site/uploads"
+	h.WriteNote(saved, missing, used)
+	h.AddWorkload("db", missing, "")
+	h.AddWorkload("uploads", used, "")
+	h.backUpToRepository()
+	h.WriteNote(present, outer, used)
+	testkit.Must(t, os.RemoveAll(missing))
+
+	testkit.Must(t, h.overwrite(outer))
+	h.WantNote(saved, outer, missing)
+	h.WantNote(present, used)
+}
+
 // A backup of an earlier release may have any directory that a user has named.
 func TestRestoreFollowsNoLinkOfAContainer(t *testing.T) {
 	for name, writable := range map[string]func(*host) string{

@@ -217,16 +217,18 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, session.Close()) }()
 	session.SetObjects(restored, present)
 
-	writable := slices.Concat(restored.WritablePaths(), present.WritablePaths(), r.backup.Writable, cfg.Writable)
-	if err := r.planManifests(ctx, gate, writable); err != nil {
+	writtenThen := slices.Concat(restored.WritablePaths(), r.backup.Writable, nodeaccess.RecordedWritable(r.stage.Path()))
+	writtenNow := slices.Concat(present.Writable, nodeaccess.RecordedWritable(r.stage.Root))
+	if err := r.planManifests(ctx, gate, slices.Concat(writtenThen, writtenNow, present.WritablePaths())); err != nil {
 		return err
 	}
 	r.redirectVolumes(gate)
+	r.addHostDirectories(session, writtenThen, writtenNow)
 	plan, err := r.check(ctx, session)
 	if err != nil {
 		return err
 	}
-	r.done.MissingMounts = r.missingMounts(sets.List(sets.New(store.ReadOnly...)), plan)
+	r.done.MissingMounts = r.missingMounts(sets.List(sets.New(store.ReadOnly...).Delete(writtenThen...)), plan)
 	if err := r.Confirm.ask(ctx, plan); err != nil {
 		return err
 	}
@@ -363,9 +365,6 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 		if !r.backup.Has(claim) {
 			return nil, fmt.Errorf("--exclude-claim: %w", errNotInBackup(r.backup.Index, claim))
 		}
-	}
-	for _, v := range r.backup.HostDirectories() {
-		session.AddHostDirectory(v)
 	}
 
 	// The verification takes long, so a first plan finds most reasons for a rejection before it. The second
