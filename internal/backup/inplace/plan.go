@@ -8,7 +8,8 @@
 //	                                       unless it has a name that the backup is missing
 //	anything else                          is never touched
 //
-// A directory without manifests is restored whole or not at all, because single old files could corrupt a database.
+// Single old files could corrupt a database: SQLite replays a stale log over a newer file. So a directory without
+// manifests is restored whole or not at all, and no other file is added next to one that stays as it is and differs.
 // Behind a symlink and in a pod's volume, only what is missing is written.
 //
 // [New] reads both trees and changes nothing. Its edits are data, which rootswap commits along with the node's store,
@@ -58,6 +59,16 @@ type Plan struct {
 	Links map[string]string
 }
 
+// Names returns the names of the edits with one of some operations.
+func (p Plan) Names(ops ...Op) (names []string) {
+	for _, e := range p.Edits {
+		if slices.Contains(ops, e.Op) {
+			names = append(names, string(e.Name))
+		}
+	}
+	return names
+}
+
 // A zone says what a restore may do below a directory.
 type zone int
 
@@ -77,6 +88,8 @@ type entry struct {
 	name string
 	path string // in a real directory
 	zone zone
+	// isBesideNewer is set if a file in the same directory keeps other content than the backup has.
+	isBesideNewer bool
 }
 
 type planner struct {
@@ -87,6 +100,8 @@ type planner struct {
 	manifests sets.Set[string]
 	// mixed has the directories that contain a manifest or a volume, and so are restored entry by entry.
 	mixed sets.Set[string]
+	// inUse has the directories that contain a manifest now.
+	inUse sets.Set[string]
 	// unsaved has, for each directory, the entries to visit that Saved may not have.
 	unsaved map[string][]string
 }
@@ -94,9 +109,9 @@ type planner struct {
 // New plans the restore of a manifest directory.
 func New(cfg Config) (Plan, error) {
 	cfg.Dir = presence.Target(cfg.Dir)
-	p := &planner{Config: cfg, plan: Plan{Links: map[string]string{}}, manifests: sets.New[string](), mixed: sets.New("."), unsaved: map[string][]string{}}
-	isNew, err := p.findManifests()
-	if err != nil {
+	p := &planner{Config: cfg, plan: Plan{Links: map[string]string{}}, manifests: sets.New[string](), unsaved: map[string][]string{}}
+	p.mixed, p.inUse = sets.New("."), sets.New[string]()
+	if err := p.findManifests(); err != nil {
 		return Plan{}, err
 	}
 	for name := range p.Links {
@@ -108,9 +123,8 @@ func New(cfg Config) (Plan, error) {
 		}
 	}
 
-	// Manifests contain Secrets, so a new directory becomes as private as the old one was, unless the owner has shared it.
 	top := entry{name: ".", path: p.Dir}
-	if isNew && !isShared(p.Dir) {
+	if p.isNew(top) {
 		p.edit(top, Edit{Op: MakeDir})
 	}
 	if err := p.visitChildren(top); err != nil {
@@ -119,15 +133,18 @@ func New(cfg Config) (Plan, error) {
 	return p.plan, nil
 }
 
-// findManifests sets p.manifests, and reports whether the directory has none now.
-func (p *planner) findManifests() (hasNone bool, _ error) {
+// isNew reports whether a directory for manifests has none yet, and is not one that the owner has shared. It then gets the
+// permissions of the backup: manifests contain Secrets, and the directory may exist only as the way to a disk or a volume.
+func (p *planner) isNew(dir entry) bool { return !p.inUse.Has(dir.name) && !isShared(dir.path) }
+
+func (p *planner) findManifests() error {
 	saved, err := p.UsedFiles(p.Saved)
 	if err != nil {
-		return false, fmt.Errorf("read the manifests of the backup: %w", err)
+		return fmt.Errorf("read the manifests of the backup: %w", err)
 	}
 	present, err := p.UsedFiles(p.Dir)
 	if err != nil {
-		return false, fmt.Errorf("read the manifests in %s: %w", p.Dir, err)
+		return fmt.Errorf("read the manifests in %s: %w", p.Dir, err)
 	}
 
 	// A file that the node reads through a symlink is a manifest under its real name too.
@@ -143,8 +160,11 @@ func (p *planner) findManifests() (hasNone bool, _ error) {
 	for _, path := range present {
 		p.addManifest(path)
 		p.addManifest(fspath.Real(path))
+		for name, isInside := fspath.Rel(path, p.Dir); isInside && !p.inUse.Has(name); name = filepath.Dir(name) {
+			p.inUse.Insert(name)
+		}
 	}
-	return len(present) == 0, nil
+	return nil
 }
 
 func (p *planner) addManifest(path string) {
@@ -184,12 +204,35 @@ func (p *planner) visitChildren(dir entry) error {
 	for _, child := range saved {
 		children.Insert(child.Name())
 	}
+
+	var entries []entry
 	for _, child := range sets.List(children) {
-		if err := p.visit(entry{name: filepath.Join(dir.name, child), path: filepath.Join(dir.path, child), zone: dir.zone}); err != nil {
+		entries = append(entries, entry{name: filepath.Join(dir.name, child), path: filepath.Join(dir.path, child), zone: dir.zone})
+	}
+	hasNewer := slices.ContainsFunc(entries, p.staysNewer)
+	for _, e := range entries {
+		e.isBesideNewer = hasNewer
+		if err := p.visit(e); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// staysNewer reports whether a file that is no manifest will keep other content than the backup has.
+func (p *planner) staysNewer(e entry) bool {
+	if p.manifests.Has(e.name) || p.mayReplace(e) {
+		return false
+	}
+	saved := digest(p.savedPath(e))
+	kind, _ := kindOf(e.path) // The visit reports an error.
+	return saved != "" && kind == file && saved != digest(e.path)
+}
+
+// mayReplace reports whether the backup's version of a file may take the place of the present one.
+func (p *planner) mayReplace(e entry) bool {
+	isRequested := p.Overwrite && !slices.Contains(p.Volumes, e.path)
+	return e.zone == whole || (e.zone == own && (p.manifests.Has(e.name) || isRequested))
 }
 
 func (p *planner) visit(e entry) error {
@@ -225,6 +268,9 @@ func (p *planner) visitLink(e entry) error {
 		return p.follow(e, saved)
 	case isManifest && !p.has(e.name):
 		p.edit(e, Edit{Op: Remove})
+	case !isSavedLink && !leadsInside && p.leadsToManifest(e.name) && !exists(targetOf(e.path, present)):
+		// Earlier releases stored what is behind a link without the link, and that is missing now.
+		return p.follow(e, present)
 	case !leadsInside || !p.has(inside):
 		p.leave(e)
 	}
@@ -275,11 +321,10 @@ func (p *planner) visitContent(e entry) error {
 
 // visitFile handles a file of the backup.
 func (p *planner) visitFile(e entry, present kind) {
-	isManifest := p.manifests.Has(e.name)
-	mayReplace := e.zone == whole || (e.zone == own && (isManifest || p.Overwrite))
-	mayFill := e.zone != volume || isManifest || filepath.Base(e.name) == manifestdir.IgnoreFile
+	isRead := p.manifests.Has(e.name) || filepath.Base(e.name) == manifestdir.IgnoreFile
+	mayFill := isRead || (e.zone != volume && !e.isBesideNewer)
 
-	isWritten := (mayReplace && present == file) || (mayFill && isVacant(e.path))
+	isWritten := (p.mayReplace(e) && present == file) || (mayFill && isVacant(e.path))
 	if !isSameFile(p.savedPath(e), e.path) && (!isWritten || !p.edit(e, Edit{Op: WriteFile})) {
 		p.leave(e)
 	}
@@ -292,6 +337,9 @@ func (p *planner) visitDir(e entry) error {
 	switch {
 	case e.zone == whole, p.mixed.Has(e.name) && isEmpty:
 	case p.mixed.Has(e.name):
+		if p.isNew(e) && p.leadsToManifest(e.name) && !hasSamePermissions(p.savedPath(e), e.path) {
+			p.edit(e, Edit{Op: MakeDir})
+		}
 		return p.visitChildren(p.inZoneOf(e))
 	case e.zone != volume && isEmpty, mayReplace && p.hasAllNames(e):
 		e.zone = whole

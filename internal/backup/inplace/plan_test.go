@@ -113,6 +113,25 @@ func TestRules(t *testing.T) {
 			want:      tree{"m/nginx.conf": "old", "m/html/index": "old", "m/db/table": "new", "m/db/log2": "new", "m/.git/HEAD": "new"},
 			left:      "db",
 		},
+		"a database next to a manifest gets no old log": {
+			saved:   tree{"a/app.yaml": "old", "a/app.db": "old", "a/app.db-wal": "old", "b/app.yaml": "old", "b/app.conf": "old"},
+			present: tree{"m/a/app.db": "new", "m/b/app.yaml": "new"},
+			want:    tree{"m/a/app.yaml": "old", "m/a/app.db": "new", "m/b/app.yaml": "old", "m/b/app.conf": "old"},
+			left:    "a/app.db a/app.db-wal",
+		},
+		"a file that a pod writes is not overwritten": {
+			saved:     tree{"app.db": "old"},
+			present:   tree{"m/app.db": "new"},
+			volume:    "m/app.db",
+			overwrite: true,
+			want:      tree{"m/app.db": "new"},
+			left:      "app.db",
+		},
+		"the target of a link is missing, and an earlier release has stored no link": {
+			saved:   tree{"app.yaml": "old"},
+			present: tree{"m/app.yaml": arrow + "../project/app.yaml"},
+			want:    tree{"m/app.yaml": arrow + "../project/app.yaml", "project/app.yaml": "old"},
+		},
 		"a pod's volume gets only missing manifests": {
 			saved:   tree{"v/app.yaml": "old", "v/gone.yaml": "old", "v/log1": "old"},
 			present: tree{"m/v/app.yaml": "new", "m/v/pods.yaml": "new"},
@@ -241,6 +260,13 @@ func TestGeneratedTrees(t *testing.T) {
 		for _, db := range []string{"db", "a/db"} {
 			if got := within(after, db); !maps.Equal(got, within(before, db)) && !maps.Equal(got, within(saved, db)) {
 				fail(db, "a directory without manifests has its files, or those of the backup")
+			}
+		}
+		for _, dir := range []string{"", "a/", "b/"} {
+			for added, other := range map[string]string{dir + "1": dir + "2", dir + "2": dir + "1"} {
+				if before[added] == "" && after[added] != "" && saved[other] != "" && after[other] != saved[other] {
+					fail(added, "no old file is added next to a newer one")
+				}
 			}
 		}
 		if again := h.plan(t).Edits; slices.ContainsFunc(again, func(e Edit) bool { return e.Op != MakeDir }) {
