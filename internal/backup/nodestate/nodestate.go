@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/nodeaccess"
 	"github.com/holdfast-dev/holdfast/internal/backup/tempfile"
+	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/linux/fileperm"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttable"
 	"github.com/holdfast-dev/holdfast/internal/linux/pathclass"
@@ -115,7 +116,7 @@ func Read(ctx context.Context, node nodeaccess.Access, store string, options Opt
 	}
 
 	s.Coverage = node.CoverageOf(s.Objects, host, options.HasBackup)
-	s.Index.Directories = createdDirectories(host, node.Gate.Host())
+	s.Index.Directories = createdDirectories(host, s.Objects, node.Gate.Host())
 
 	for _, dir := range instance.BackedUpDirs() {
 		if err := s.addNodeFiles(in.Path(dir), dir, options); err != nil {
@@ -142,11 +143,16 @@ func LacksManifestDir(index archive.Index) bool {
 }
 
 // createdDirectories returns [archive.Index.Directories]. It omits what it cannot read.
-func createdDirectories(usage coverage.HostUsage, host claimdata.Host) (dirs []archive.Permission) {
+func createdDirectories(usage coverage.HostUsage, objects claimdata.Objects, host claimdata.Host) (dirs []archive.Permission) {
 	paths := sets.New[string]()
 	for _, v := range usage.Volumes {
 		for _, relative := range v.CreatedPaths() {
 			paths.Insert(filepath.Join(v.Path, relative))
+		}
+	}
+	for _, pv := range objects.Volumes {
+		if pv.Spec.ClaimRef != nil && hostvolume.IsCreated(pv.Spec.HostPath) {
+			paths.Insert(filepath.Clean(pv.Spec.HostPath.Path))
 		}
 	}
 	mounts := host.Mounts()
@@ -268,7 +274,8 @@ func (s *State) OmitVolumes(reason string) {
 		switch {
 		case coverage.IsClaim(t.Claim):
 			s.Index.Omitted = append(s.Index.Omitted, claimdata.Omission{Claim: t.Claim, Reason: reason})
-		case !t.IsExcluded():
+		case !t.IsExcluded() && !slices.ContainsFunc(s.Files, func(f File) bool { return f.Path == s.Coverage.Places.Real(t.Path) }):
+			// A single file next to the manifests is among their files, so that it returns on a new host.
 			s.Omit(t.Path, reason)
 		}
 	}

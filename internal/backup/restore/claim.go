@@ -189,6 +189,7 @@ func (b *openBackup) prepare(plan *claimdata.Plan) error {
 	if err := checkStream(b.Reader, plan); err != nil {
 		return err
 	}
+	noteSplitTrees(b.Index, plan)
 	b.data.restrict(plan)
 	b.plan = plan
 	return nil

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -11,9 +12,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/backup/backupfile"
 	"github.com/holdfast-dev/holdfast/internal/backup/backuptest"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
+	"github.com/holdfast-dev/holdfast/internal/backup/rootswap"
 	"github.com/holdfast-dev/holdfast/internal/kube/hostvolume"
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/test/harness/backuphost"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -106,6 +109,20 @@ func TestDirectoryReturnsWithTheMissingVolumesInsideIt(t *testing.T) {
 	testkit.Must(t, h.overwrite(outer))
 	h.WantNote(saved, outer, missing)
 	h.WantNote(present, used)
+}
+
+// The index of 0.12.0 has no links.
+func TestLinkOfAnEarlierReleaseIsTakenFromItsRecord(t *testing.T) {
+	stage, err := rootswap.NewDryRunStage(t.TempDir())
+	testkit.Must(t, err)
+	t.Cleanup(func() { testkit.Must(t, stage.Discard()) })
+	testkit.WriteFile(t, stage.Path(instance.OwnerLinks), `{"version": 1, "links": {"/stacks/wiki/data": "/disk/wiki", "/stacks/old": "/disk/old", "/srv": "/disk"}}`)
+	index := archive.Index{ManifestDir: "/stacks", Volumes: []*claimdata.Volume{claimdata.HostDirectory("/stacks/wiki/data"), claimdata.HostDirectory("/srv/db")}}
+
+	r := &restoration{stage: stage, backup: &archive.Reader{Index: index}}
+	if got, want := r.savedLinks(), map[string]string{"wiki/data": "/disk/wiki"}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }
 
 // A backup of an earlier release may have any directory that a user has named.

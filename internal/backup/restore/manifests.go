@@ -36,7 +36,7 @@ func (r *restoration) planManifests(ctx context.Context, gate *claimdata.Gate, w
 	cfg := inplace.Config{
 		Dir:       r.done.Start.ManifestDir,
 		Saved:     r.stage.Path(archive.ManifestsName),
-		Links:     map[string]string{},
+		Links:     r.savedLinks(),
 		UsedFiles: r.UsedFiles,
 		Overwrite: r.Conflict == claimdata.Overwrite,
 	}
@@ -55,7 +55,7 @@ func (r *restoration) planManifests(ctx context.Context, gate *claimdata.Gate, w
 	if err != nil {
 		return err
 	}
-	r.done.LeftManifests = r.manifests.Left
+	r.done.LeftManifests, r.done.RemovedManifests = r.manifests.Left, r.manifests.Names(inplace.Remove)
 	for _, name := range r.manifests.Left {
 		offered := r.stage.Path(instance.RestoredManifests, name)
 		if err := os.MkdirAll(filepath.Dir(offered), 0o700); err != nil {
@@ -68,28 +68,45 @@ func (r *restoration) planManifests(ctx context.Context, gate *claimdata.Gate, w
 	return nil
 }
 
-// announceManifests says what a dry run would do in the manifest directory.
+// announceManifests says what a dry run would write in the manifest directory.
 func (r *restoration) announceManifests() {
-	var written, removed []string
-	for _, e := range r.manifests.Edits {
-		switch e.Op {
-		case inplace.WriteFile, inplace.MakeLink:
-			written = append(written, string(e.Name))
-		case inplace.Remove:
-			removed = append(removed, string(e.Name))
-		case inplace.MakeDir:
-		}
-	}
-	if len(written) > 0 {
+	if written := r.manifests.Names(inplace.WriteFile, inplace.MakeLink); len(written) > 0 {
 		r.Progress.Step(r.done.Start.ManifestDir + ": it would get these files of the backup: " + brief.List(written, ", "))
-	}
-	if len(removed) > 0 {
-		r.Progress.Step(r.done.Start.ManifestDir + ": these manifests are not in the backup, and would be removed: " + brief.List(removed, ", "))
 	}
 }
 
+// savedLinks returns the target of each symlink that the backup's manifest directory had, by name. A copy of a node
+// gets none, because they would lead to the original's files.
+func (r *restoration) savedLinks() map[string]string {
+	links := map[string]string{}
+	if r.done.IsCopy {
+		return links
+	}
+	for _, link := range r.backup.Links {
+		if name, isBelow := fspath.Rel(string(link.Name), archive.ManifestsName); isBelow {
+			links[name] = string(link.Target)
+		}
+	}
+	if len(links) > 0 {
+		return links
+	}
+
+	// The index of 0.12.0 has no links, but its node has recorded those through which it has read a volume.
+	for path, target := range claimdata.OwnerLinks(r.stage.Path(instance.OwnerLinks)) {
+		isOfVolume := slices.ContainsFunc(r.backup.AllVolumes(), func(v *claimdata.Volume) bool {
+			return fspath.Within(v.Path, path) || fspath.Within(fspath.Real(v.Path), path)
+		})
+		for _, dir := range []string{r.backup.ManifestDir, fspath.Real(r.backup.ManifestDir)} {
+			if name, isBelow := fspath.Rel(path, dir); isBelow && name != "." && isOfVolume {
+				links[name] = target
+			}
+		}
+	}
+	return links
+}
+
 // completeSaved adds what the index says to the backup's manifest directory, whose files are in saved: its empty
-// directories, its symlinks, and its permissions. A copy of a node gets no symlinks, which would lead to the original's files.
+// directories, the directories of its symlinks, and its permissions.
 func (r *restoration) completeSaved(saved string, links map[string]string) (err error) {
 	stage, err := os.OpenRoot(r.stage.Path())
 	if err != nil {
@@ -98,11 +115,8 @@ func (r *restoration) completeSaved(saved string, links map[string]string) (err 
 	defer func() { err = errors.Join(err, stage.Close()) }()
 
 	dirs := append([]archive.ExactName{archive.ManifestsName}, r.backup.EmptyDirs...)
-	for _, link := range r.backup.Links {
-		if name, isBelow := fspath.Rel(string(link.Name), archive.ManifestsName); isBelow && !r.done.IsCopy {
-			links[name] = string(link.Target)
-			dirs = append(dirs, archive.ExactName(filepath.Dir(string(link.Name))))
-		}
+	for name := range links {
+		dirs = append(dirs, archive.ExactName(filepath.Join(archive.ManifestsName, filepath.Dir(name))))
 	}
 	for _, name := range dirs {
 		if err := stage.MkdirAll(string(name), 0o700); err != nil {

@@ -85,6 +85,8 @@ type Restored struct {
 	ReplacedHostPaths []string
 	// LeftHostPaths are the host directories in the backup that were not restored.
 	LeftHostPaths []LeftHostPath
+	// RemovedManifests are the names of the manifests that are newer than the backup.
+	RemovedManifests []string
 	// LeftManifests are the names in the manifest directory that stay as they are, and differ from the backup. The
 	// backup's versions have the same names in [instance.RestoredManifests].
 	LeftManifests []string
@@ -224,6 +226,9 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	}
 	r.redirectVolumes(gate)
 	r.addHostDirectories(session, writtenThen, writtenNow)
+	if err := r.recoverVolumes(ctx, session); err != nil {
+		return err
+	}
 	plan, err := r.check(ctx, session)
 	if err != nil {
 		return err
@@ -392,6 +397,7 @@ func (r *restoration) check(ctx context.Context, session *claimdata.Session) (*c
 	if err := checkStream(r.backup, plan); err != nil {
 		return nil, err
 	}
+	noteSplitTrees(r.backup.Index, plan)
 	r.done.Retained = slices.DeleteFunc(plan.Claims(claimdata.Leave), filepath.IsAbs)
 	r.done.ReplacedHostPaths = slices.DeleteFunc(plan.Claims(claimdata.Replace), coverage.IsClaim)
 	r.done.Deferred = plan.Claims(claimdata.Defer)

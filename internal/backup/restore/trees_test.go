@@ -58,6 +58,7 @@ func TestDirectoriesOfOneTree(t *testing.T) {
 			testkit.Must(t, h.overwrite(h.data))
 			h.WantNote(saved, h.data)
 			h.WantNote(present, h.downloads, h.library)
+			h.steps.Want("hard links to files in " + h.downloads + ", " + h.library + " return as copies")
 			h.mustUndo()
 
 			t.Log("all of them")

@@ -13,6 +13,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
 
+// recoverVolumes completes the swaps of an interrupted restore of the node. Half a swap would otherwise count as
+// data that the host has.
+func (r *restoration) recoverVolumes(ctx context.Context, session *claimdata.Session) error {
+	if r.DryRun || !exists(r.in.Path(instance.UnfinishedRestore)) {
+		return nil
+	}
+	for _, v := range r.backup.AllVolumes() {
+		if err := session.Recover(ctx, v); err != nil {
+			return fmt.Errorf("%s: %w", v.Label(), err)
+		}
+	}
+	return nil
+}
+
 // applyVolumes applies the plan of a node's restore. It first creates the file by which an interruption is
 // reported afterwards.
 func applyVolumes(ctx context.Context, root string, plan *claimdata.Plan, source claimdata.Source) error {

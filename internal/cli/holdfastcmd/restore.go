@@ -245,8 +245,12 @@ func (f *restoreFlags) applicationData(cmd *cobra.Command, g *global) (data cove
 		return data, err
 	}
 	for _, p := range data.Shared {
-		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%s is left out, because application %s uses it too. To select it, use %s\n",
-			p, p.Application, shellword.Line{}.Flag("--claim", p.Volume))
+		remedy := fmt.Sprintf("To select it, use %s", shellword.Line{}.Flag("--claim", p.Volume))
+		if p.SubPath != "" {
+			// --claim would also take back the subPaths of all other applications.
+			remedy = fmt.Sprintf("To restore it, mount it with readOnly in %s, or remove that mount, and repeat this command", p.Application)
+		}
+		fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%s is left out, because application %s uses it too. %s\n", p, p.Application, remedy)
 	}
 	if len(data.Own) == 0 {
 		return data, fmt.Errorf("application %s has neither claims nor host directories of its own", f.application)
@@ -355,8 +359,12 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, path := range done.MissingMounts {
 		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: put your copy there before you start the node", path))
 	}
+	if len(done.RemovedManifests) > 0 {
+		out.Step("Not in the backup: these manifests, which the restore sets aside: " + brief.List(done.RemovedManifests, ", "))
+	}
 	if len(done.LeftManifests) > 0 {
 		out.Step(fmt.Sprintf("Not restored: these differ from the backup, and are left unchanged in %s: %s", done.Start.ManifestDir, brief.List(done.LeftManifests, ", ")))
+		out.Step("  Only --overwrite replaces files that are no manifests. It skips symlinks, the volumes of pods, and each directory with a file that the backup does not have.")
 	}
 	if len(done.Accounts) > 0 {
 		out.Step("These accounts have access to the restored node: " + strings.Join(done.Accounts, ", ") +

@@ -49,15 +49,19 @@ func Of(annotations map[string]string, spec corev1.PodSpec) []Volume {
 	return volumes
 }
 
-// createdDirs returns the paths for [Volume.Created]. A pod waits for a volume of any other type.
+// IsCreated reports whether the start of a pod creates a missing directory for a volume, whose source may be nil. A pod
+// waits for a hostPath volume of any other type.
+func IsCreated(source *corev1.HostPathVolumeSource) bool {
+	if source == nil {
+		return false
+	}
+	kind := ptr.Deref(source.Type, corev1.HostPathUnset)
+	return kind == corev1.HostPathUnset || kind == corev1.HostPathDirectoryOrCreate
+}
+
+// createdDirs returns the paths for [Volume.Created].
 func createdDirs(spec corev1.PodSpec, volume string) []string {
-	isCreated := slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
-		if v.Name != volume || v.HostPath == nil {
-			return false
-		}
-		kind := ptr.Deref(v.HostPath.Type, corev1.HostPathUnset)
-		return kind == corev1.HostPathUnset || kind == corev1.HostPathDirectoryOrCreate
-	})
+	isCreated := slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == volume && IsCreated(v.HostPath) })
 	dirs := sets.New[string]()
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for _, mount := range c.VolumeMounts {

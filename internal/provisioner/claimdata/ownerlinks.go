@@ -47,6 +47,9 @@ func loadOwnerLinks(file, ofBackup string) ownerLinks {
 	return links
 }
 
+// OwnerLinks returns the targets of the symlinks in a [Config.LinksFile], by the links' paths.
+func OwnerLinks(file string) map[string]string { return loadOwnerLinks("", file).targets }
+
 // add records a link that has been followed. The links of devices come and go, and no container's directory has them.
 func (l ownerLinks) add(link, target string) {
 	if l.targets[link] != target && pathclass.Of(link) != pathclass.Device {

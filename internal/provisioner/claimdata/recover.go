@@ -13,6 +13,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/treetar"
 )
 
+// Recover is recoverTree for a directory outside the pools. It leaves a volume that cannot be located to the plan.
+func (s *Session) Recover(ctx context.Context, v *Volume) error {
+	if v.Kind != Path {
+		return nil
+	}
+	if at, err := s.locate(ctx, v); err == nil {
+		return s.recoverTree(v, filesystem{dir: at.path})
+	}
+	return nil
+}
+
 // recoverTree completes or undoes the replacement of a volume's content after a crash has
 // interrupted it, so that the filesystem has all of its old data or all of its new. It acts only on a
 // stage that has a [stageRecord].
