@@ -230,12 +230,13 @@ func (r *networkReconciler) closedHostPorts(ctx context.Context) (problems []hea
 			return nil, err
 		}
 		inbound := hostfirewall.NewInbound(filter, r.cfg.Bridge, subnet, entrances)
+		closed := map[string][]string{}
 		for _, p := range ports {
 			if rule := inbound.ClosingRule(hostfirewall.Port{Protocol: p.Protocol, Number: p.Number, Endpoints: []netip.AddrPort{p.Pod}}); rule != "" {
-				name := fmt.Sprintf("the %s hostPort %d", strings.ToUpper(p.Protocol), p.Number)
-				problems = append(problems, hostfirewall.ClosedProblem(family, name, rule))
+				closed[rule] = append(closed[rule], fmt.Sprintf("the hostPort %d/%s", p.Number, strings.ToUpper(p.Protocol)))
 			}
 		}
+		problems = append(problems, hostfirewall.ClosedProblems(family, closed)...)
 	}
 	return problems, nil
 }

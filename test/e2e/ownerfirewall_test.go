@@ -116,7 +116,9 @@ func TestOwnersFirewall(t *testing.T) {
 	n.subtest("Docker", func(t *testing.T) {
 		try(t, reset+"true")
 		try(t, dockerChains, iptables("-I", "DOCKER-USER -i eth0 -j DROP", toPods, true))
-		try(t, "iptables -R DOCKER-USER 1 -j DROP", iptables("-I", "DOCKER-USER -s "+lanAddress+" -j DROP", toPods, false))
+		const list = "iptables -F DOCKER-USER; iptables -A DOCKER-USER -m conntrack --ctstate ESTABLISHED -j RETURN; iptables -A DOCKER-USER ! -i eth0 -j RETURN; "
+		try(t, list+"iptables -A DOCKER-USER -s "+lanAddress+" -j RETURN; iptables -A DOCKER-USER -j DROP",
+			rule{"iptables -R DOCKER-USER 3 -s 192.0.2.0/24 -j RETURN", "iptables -R DOCKER-USER 3 -s " + lanAddress + " -j RETURN", toPods, ""})
 	})
 	n.subtest("ufw", func(t *testing.T) {
 		ufw := newUFW(t) + " "
@@ -125,6 +127,7 @@ func TestOwnersFirewall(t *testing.T) {
 		}
 		try(t, reset+ufw+"--force enable",
 			route("deny in on eth0", toPods, "-A ufw-user-forward -i eth0 -j DROP"),
+			route("deny from any to any", toPods, "-A ufw-user-forward -j DROP"),
 			route("deny from "+lanAddress, toPods, ""))
 		try(t, ufw+"default reject routed; "+ufw+"default reject incoming; "+ufw+"reload",
 			route("deny proto tcp to any port 8080", toPods, "-A ufw-user-forward -p tcp -m tcp --dport 8080 -j DROP"))
@@ -146,9 +149,10 @@ func (n *node) namesClosedPorts(rule string, ports ...string) func() error {
 			}
 		}
 		namesAnother := func(message string) bool { return !strings.HasSuffix(message, rule) }
-		if len(messages) != len(ports) || slices.ContainsFunc(messages, namesAnother) {
+		all := strings.Join(messages, "\n")
+		if strings.Count(all, "/TCP") != len(ports) || slices.ContainsFunc(messages, namesAnother) {
 			return fmt.Errorf("got the warnings %q", messages)
 		}
-		return containsAll(strings.Join(messages, "\n"), ports...)
+		return containsAll(all, ports...)
 	}
 }

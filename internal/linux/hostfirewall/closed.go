@@ -1,6 +1,8 @@
 package hostfirewall
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -79,12 +81,21 @@ func (in Inbound) ClosingRule(port Port) string {
 	return strings.Join(closing, " ")
 }
 
-// ClosedProblem returns the problem of a port that a rule closes. It is a warning, because the owner may want only the
-// host itself to use the port.
-func ClosedProblem(family iptables.Family, port, rule string) health.Problem {
-	return health.Problem{
-		Code: health.PortClosedByFirewall, Severity: health.Warning,
-		Message: "no other host reaches " + port + ", because of the " + string(family) + " rule " + rule,
-		Hint:    "remove the rule, or narrow it; it sees the pod's address and port, not those of the host",
+// ClosedProblems returns a problem for each rule, given the names of the ports that each closes. They are warnings,
+// because the owner may want only the host itself to use the ports.
+func ClosedProblems(family iptables.Family, portsByRule map[string][]string) []health.Problem {
+	const mostNames = 8
+	var problems []health.Problem
+	for _, rule := range slices.Sorted(maps.Keys(portsByRule)) {
+		ports := slices.Compact(slices.Sorted(slices.Values(portsByRule[rule])))
+		if len(ports) > mostNames {
+			ports = append(ports[:mostNames], fmt.Sprintf("%d more", len(ports)-mostNames))
+		}
+		problems = append(problems, health.Problem{
+			Code: health.PortClosedByFirewall, Severity: health.Warning,
+			Message: "no other host reaches " + strings.Join(ports, ", ") + ", because of the " + string(family) + " rule " + rule,
+			Hint:    "remove or narrow the rule; if only this host is meant to connect, add this problem's code to silences in the configuration",
+		})
 	}
+	return problems
 }

@@ -26,6 +26,7 @@ func TestClosingRule(t *testing.T) {
 		{"-A FORWARD -o hf-+ -j DROP; -A FORWARD -j REJECT", pod, "-A FORWARD -o hf-+ -j DROP"},
 		{"-A FORWARD -s 192.0.2.7/32 -j DROP; -A FORWARD -d 10.0.0.0/8 -j DROP", pod, "-A FORWARD -d 10.0.0.0/8 -j DROP"},
 		{"-N U; -A FORWARD -j U; -A U -p tcp -m tcp --dport 8080 -j DROP", pod, "-A U -p tcp -m tcp --dport 8080 -j DROP"},
+		{"-N DOCKER-USER; -A FORWARD -j DOCKER-USER; -A DOCKER-USER -j DROP", pod, "-A DOCKER-USER -j DROP"},
 		{"-N END; -A FORWARD -o hf-+ -j END; -A END -j DROP", pod, "-A FORWARD -o hf-+ -j END"},
 		{
 			"-A FORWARD -p tcp -m conntrack --ctorigdstport 8000 --ctdir ORIGINAL -j DROP", pod,

@@ -33,18 +33,18 @@ type position struct {
 }
 
 // lastDrop reports whether the rules of a chain certainly drop the packet. at is the innermost rule with a condition
-// among those that lead to the last drop.
+// among those that lead to the last drop, or else that drop.
 func (t *table) lastDrop(chain string, p packet) (at position, isDropped bool) {
 	e := t.evaluate(p)
 	if e.chain(chain) != 0 {
 		return position{}, false
 	}
-	at = position{chain, e.dropping[chain]}
+	hasCondition := false
 	for chain != "" {
 		index := e.dropping[chain]
 		rule := t.chains[chain][index]
-		if len(rule) > 1 {
-			at = position{chain, index}
+		if len(rule) > 1 || !hasCondition {
+			at, hasCondition = position{chain, index}, len(rule) > 1
 		}
 		verdict := rule[len(rule)-1]
 		chain = text(verdict, "jump", "target") + text(verdict, "goto", "target")

@@ -10,7 +10,8 @@
 //	-A FORWARD -j REJECT
 //
 // The owner's rules stay where they are, so a change inside their chains, as by ufw or fail2ban, applies immediately.
-// If one of those chains has both kinds of rules, it gets a jump too.
+// If one of those chains has both kinds of rules, it gets a jump too. A catch-all is not final, and so holds, if it is
+// in DOCKER-USER or among ufw's user rules, or follows a RETURN in its chain.
 //
 // The package has no state. If another process changes the table after its listing, a jump can be misplaced until the
 // next call, so callers repeat the call after every change.
@@ -46,7 +47,7 @@ func (c Chain) Ensure(ctx context.Context, family iptables.Family, filter iptabl
 		desired = slots(filter, c.Parent)
 	}
 	present := c.jumps(filter)
-	isPlaced := slices.Equal(present, desired)
+	isPlaced := slices.EqualFunc(present, desired, ownersChains(filter).serves)
 	if exists && len(c.Rules) > 0 && isPlaced && iptables.SameRules(c.Rules, listed) {
 		return false, nil
 	}

@@ -37,7 +37,10 @@ var firewalls = map[string]string{
 	"Docker": `-P FORWARD DROP; -N DOCKER-USER; FORWARD -j DOCKER-USER; FORWARD -i docker0 -j ACCEPT; FORWARD *;
 		DOCKER-USER -j RETURN`,
 	"Docker with a list": `-P FORWARD DROP; -N DOCKER-USER; FORWARD -j DOCKER-USER; FORWARD -i eth1 -j DROP; FORWARD *;
-		DOCKER-USER -s 192.0.2.0/24 -j RETURN; DOCKER-USER *; DOCKER-USER -j DROP`,
+		DOCKER-USER -s 192.0.2.0/24 -j RETURN; DOCKER-USER -j DROP`,
+	"Docker, closed": "-N DOCKER-USER; FORWARD -j DOCKER-USER; FORWARD *; DOCKER-USER -j DROP",
+	"a list":         "-N LIST; FORWARD -j LIST; FORWARD *; LIST -s 192.0.2.0/24 -j RETURN; LIST -j DROP",
+	"ufw, closed":    "-N before; -N ufw-user-forward; FORWARD -j before; FORWARD *; before -j ufw-user-forward; ufw-user-forward -j DROP",
 	"ufw": `-P FORWARD DROP; -N before; -N logging; -N reject; -N track;
 		FORWARD -j before; FORWARD *; FORWARD -j logging; FORWARD -j reject; FORWARD -j track;
 		before -p icmp -j ACCEPT; logging -m limit --limit 3/min -j LOG; reject -j REJECT --reject-with icmp-port-unreachable`,
@@ -73,28 +76,31 @@ func TestSlots(t *testing.T) {
 }
 
 // decide follows a connection from an interface through a chain of rules that name nothing else. It returns "" if
-// the connection returns from the chain. named is whether a rule on its way to the verdict has named the interface.
+// the connection returns from the chain. named is whether a rule on its way to the verdict has named an interface,
+// either this one or one that may return.
 func decide(all chains, chain, from string) (verdict string, named bool) {
+	isList := false
 	for _, rule := range all[chain] {
 		in := rule.Value("-i")
 		if in != "" && in != from {
+			isList = isList || targetOf(rule) == "RETURN"
 			continue
 		}
 		switch target := targetOf(rule); target {
 		case "RETURN":
 			return "", false
 		case "ACCEPT", "DROP":
-			return target, in != ""
+			return target, isList || in != ""
 		default:
 			if verdict, named := decide(all, target, from); verdict != "" {
-				return verdict, named || in != ""
+				return verdict, named || isList || in != ""
 			}
 		}
 	}
 	return "", false
 }
 
-// A connection stays dropped exactly if a rule that names it has dropped it.
+// A connection stays dropped exactly if a rule that names it, or a list that omits it, has dropped it.
 func TestRandomFirewalls(t *testing.T) {
 	r := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 	for range 5000 {
@@ -169,6 +175,21 @@ func TestEnsure(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestJumpStaysWhileAFirewallReloads(t *testing.T) {
+	testenv.Need(t, "root", "iptables")
+	testenv.EnterNewNetNS(t)
+	restore := func(lines ...string) {
+		testkit.Must(t, iptables.IPv4.Restore(t.Context(), "*filter\n"+strings.Join(lines, "\n")+"\nCOMMIT\n"))
+	}
+	restore(expand(firewalls["ufw"], false)...)
+	ensure(t, admit, true)
+
+	restore("-F before", "-F logging", "-F reject")
+	ensure(t, admit, false)
+	restore("-A track -i eth1 -j DROP")
+	ensure(t, admit, true)
 }
 
 func TestEnsureNextToNativeRules(t *testing.T) {

@@ -42,7 +42,7 @@ func slots(filter iptables.Table, parent string) []slot {
 	// isLast is set for a chain at whose end the policy applies.
 	var visit func(name string, isLast bool)
 	visit = func(name string, isLast bool) {
-		if visited[name] {
+		if visited[name] || isReserved(name) {
 			return
 		}
 		visited[name] = true
@@ -50,11 +50,11 @@ func slots(filter iptables.Table, parent string) []slot {
 		rules := all[name]
 		for i, rule := range rules {
 			switch target := targetOf(rule); {
+			case target == "RETURN" && !isLast:
+				return // The chain is a list of what may pass, so its rejection of the rest is a decision.
 			case !matchesAll(rule):
-			case all.rejects(target), target == "RETURN" && isLast:
+			case all.rejects(target), target == "RETURN":
 				found = append(found, slot{name, all.startOfEnding(rules[:i], true)})
-				return
-			case target == "RETURN":
 				return
 			case rule.Value("-g") != "":
 				visit(target, isLast)
@@ -73,10 +73,25 @@ func slots(filter iptables.Table, parent string) []slot {
 	return found
 }
 
+// isReserved reports whether other software has set a chain aside for the owner. No rule in it is a default.
+func isReserved(chain string) bool {
+	return chain == "DOCKER-USER" || strings.HasPrefix(chain, "ufw-user-") || strings.HasPrefix(chain, "ufw6-user-")
+}
+
+// serves reports whether a jump in a slot has the same effect as one in the desired slot. A firewall that reloads
+// empties its chains for a moment. If the jump followed that, it would then be behind the catch-all.
+func (c chains) serves(present, desired slot) bool {
+	if present.chain != desired.chain || present.position > desired.position {
+		return false
+	}
+	between := c[present.chain][present.position:desired.position]
+	return !slices.ContainsFunc(between, func(rule iptables.Rule) bool { return isReserved(targetOf(rule)) || c.leadsTo(rule, isDecision) })
+}
+
 // rejects reports whether a target lets no connection return, and has no rule that singles out some for rejection.
 func (c chains) rejects(target string) bool {
-	if isRejection(target) {
-		return true
+	if isRejection(target) || isReserved(target) {
+		return isRejection(target)
 	}
 	for _, rule := range c[target] {
 		switch next := targetOf(rule); {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
@@ -67,17 +68,13 @@ func (s *syncer) applyLateChains(ctx context.Context) error {
 	return nil
 }
 
-// closedProblems returns a problem for each binding that the owner's rules close to all other hosts.
+// closedProblems returns a problem for each of the owner's rules that closes bindings to all other hosts.
 func (s *syncer) closedProblems() []health.Problem {
-	var problems []health.Problem
+	closed := map[string][]string{}
 	for _, b := range s.bindings {
-		rule := s.inbound.ClosingRule(hostfirewall.Port{Protocol: b.protocol, Number: int(b.port), Endpoints: b.target.external})
-		if rule == "" {
-			continue
+		if rule := s.inbound.ClosingRule(hostfirewall.Port{Protocol: b.protocol, Number: int(b.port), Endpoints: b.target.external}); rule != "" {
+			closed[rule] = append(closed[rule], fmt.Sprintf("port %d/%s of Service %s", b.port, strings.ToUpper(b.protocol), b.target.service))
 		}
-		p := hostfirewall.ClosedProblem(s.cfg.Network.family(), b.String(), rule)
-		p.Object = health.Object{Kind: "Service", Namespace: b.target.service.Namespace, Name: b.target.service.Name}
-		problems = append(problems, p)
 	}
-	return problems
+	return hostfirewall.ClosedProblems(s.cfg.Network.family(), closed)
 }
