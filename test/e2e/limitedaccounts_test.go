@@ -113,6 +113,13 @@ func TestLimitedAccountGetsNothingOfTheHost(t *testing.T) {
 		n.eventually("the node port is served", w.lan.serves(hostAddress+":"+nodePort, "web"))
 	})
 
+	n.subtest("only other hosts reach the owner's Service on the port of a setting", func(*testing.T) {
+		n.kubectlIn(balancer("proxy", 8106, ""), "create", "-f", "-")
+		n.contains(n.awaitProblem(health.ServicePortInUse, "proxy").Message, "to the host itself")
+		n.eventually("the LAN is served", allOf(w.lan.serves(hostAddress+":8106", "web"), w.host.refuses("tcp", hostAddress+":8106")))
+		n.kubectl("delete", "service", "proxy")
+	})
+
 	n.subtest("a listed range does not give away the port of a setting", func(*testing.T) {
 		n.mustShell(strings.Replace(grant, "8101", "8106-8107", 1))
 		mustApply(balancer("mirror", 8106, "") + balancer("next", 8107, ""))

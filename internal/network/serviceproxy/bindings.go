@@ -32,8 +32,7 @@ type binding struct {
 	except []netip.Addr
 	// onHost are the target's external endpoints that are pods or the host itself.
 	onHost []netip.AddrPort
-	// offLoopback leaves all loopback addresses out.
-	offLoopback bool
+	limit  limit
 }
 
 // A conflict is an [exposure] that is not served, with the reason.
@@ -159,7 +158,7 @@ func (b *binder) bind(c candidate, lender int) (isNext, borrows bool) {
 		}
 	}
 
-	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network), offLoopback: c.limit.offLoopback}
+	next := binding{exposure: c.exposure, target: c.target, onHost: endpointsOnHost(c.target.external, b.host, b.network), limit: c.limit}
 	earlier := slices.DeleteFunc(b.overlapping(c.frontend), func(o binding) bool { return lender >= 0 && !o.addr.IsValid() })
 	service, ofServices := next.checkServices(earlier, b.host)
 	holder, ofHolders := next.checkOccupants(holders, b.host, b.network.gateway())

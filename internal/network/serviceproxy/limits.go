@@ -14,8 +14,9 @@ import (
 //
 //   - A port that the owner has not chosen is served only while the namespace lists it.
 //   - A listed port is not served on loopback. The host's programs, the node among them, trust whatever responds there.
-//   - No Service of the namespace gets the address and port of a server in the node's settings. That includes the owner's
-//     Services, because a user can put a pod behind them.
+//   - A listed port is not served at all if a server in the node's settings has it at another address of the host.
+//   - The node's requests to such a server do not reach the owner's Services either, because a user can put a pod behind
+//     them. Other hosts still reach those Services.
 
 // A condition is what an exposure needs in order to be served in a namespace of limited users.
 type condition int
@@ -38,8 +39,8 @@ func listedIf(isForeign bool) condition {
 type limit struct {
 	// withheld is set if the exposure is not served at all.
 	withheld bool
-	// offLoopback is set if it is not served on loopback.
-	offLoopback bool
+	// offLoopback is set if it is not served on loopback, and offHost if it is not served to the host's own programs.
+	offLoopback, offHost bool
 	// setting names the node's setting that is the cause, if the owner may expect the exposure to be served.
 	setting string
 }
@@ -65,7 +66,7 @@ func (s *syncer) limitOf(port *servicePort, e exposure) limit {
 	case e.condition == never, e.condition != unconditional && !isListed:
 		return limit{withheld: true}
 	case elsewhere != "":
-		return limit{withheld: true, setting: elsewhere}
+		return limit{withheld: isListed, offHost: true, setting: elsewhere}
 	case isListed:
 		return limit{offLoopback: true}
 	default:
@@ -76,10 +77,13 @@ func (s *syncer) limitOf(port *servicePort, e exposure) limit {
 // reservedConflict returns the conflict of a candidate with a server in the node's settings.
 func (b *binder) reservedConflict(c candidate) conflict {
 	place := ""
-	if !c.limit.withheld {
+	switch {
+	case c.limit.offLoopback:
 		place = " on 127.0.0.1"
+	case !c.limit.withheld:
+		place = " to the host itself"
 	}
-	found := b.conflict(c, fmt.Sprintf("is not served%s, because the node's setting %s uses it, and the namespace is one for limited users", place, c.limit.setting))
+	found := b.conflict(c, fmt.Sprintf("is not served%s, because the node's setting %s uses it, and limited users may write in a namespace with a Pod Security label", place, c.limit.setting))
 	found.reserved = true
 	found.loadBalancer = c.loadBalancer && c.limit.withheld
 	return found

@@ -40,7 +40,8 @@ func (f *fixture) publish(t *testing.T, record, spec string) {
 	f.set(nil, service, newEndpoint("10.77.0.2", true, true, false))
 }
 
-// served assigns the ports, and lists the bindings. A binding on all addresses but loopback has the address "lan".
+// served assigns the ports, and lists the bindings. A binding on all addresses but loopback has the address "lan",
+// and one that only other hosts reach has the address "others".
 func (f *fixture) served(t *testing.T) string {
 	t.Helper()
 	f.resolveServers(t.Context())
@@ -53,6 +54,8 @@ func (f *fixture) served(t *testing.T) string {
 			place = b.addr.String()
 		} else if slices.Contains(rules, "-d 127.0.0.0/8 "+b.match()+" -j RETURN") {
 			place = "lan"
+		} else if slices.Contains(rules, b.match()+" -m addrtype --src-type LOCAL -j RETURN") {
+			place = "others"
 		}
 		all = append(all, fmt.Sprint(place, ":", b.port))
 	}
@@ -117,7 +120,7 @@ func TestLimitedNamespaceGetsNoPortOfTheNodesServers(t *testing.T) {
 		{"baseline", "3000-3010", "tcp", "unknown.lan", "lan:3000", false},
 		{"baseline", "3000-3010", "udp", "192.0.2.1", "lan:3000", false},
 		// Without a list, the Service is the owner's.
-		{"baseline", "", "tcp", "192.0.2.1", "", true},
+		{"baseline", "", "tcp", "192.0.2.1", "others:3000", true},
 		{"baseline", "", "tcp", "localhost", "lan:3000", true},
 		{"baseline", "", "tcp", "0.0.0.0", "lan:3000", true},
 		{"baseline", "", "tcp", "nas.lan", ":3000", false},

@@ -77,7 +77,7 @@ func (c conflict) problem() health.Problem {
 		p.Hint = hostport.ShareRemedy
 	}
 	if c.reserved {
-		p.Hint = "choose another port; or, if the node is meant to use this Service, move it to a namespace without a Pod Security label"
+		p.Hint = "choose another port; or, if the node is meant to use this Service, move it to a namespace without such a label, or remove the label from a namespace that has no accounts"
 	}
 	if c.noAddress {
 		p.Code = health.LoadBalancerIPUnavailable

@@ -342,6 +342,9 @@ func (n Network) addFrontend(r ruleset, b binding, target chain) {
 	for _, addr := range b.except {
 		r.add(from, "%s -j RETURN", frontend{b.protocol, addr, b.port}.match())
 	}
+	if b.limit.offHost {
+		r.add(from, "%s -m addrtype --src-type LOCAL -j RETURN", b.match())
+	}
 	admit := func(match string, target chain) {
 		rule := fmt.Sprintf("%s %s %s", match, b.target.comment(), n.jump(target))
 		if !b.target.clients.restricted {
@@ -355,7 +358,7 @@ func (n Network) addFrontend(r ruleset, b binding, target chain) {
 	hasRemoteEndpoints := len(b.onHost) < len(b.target.external)
 	loopback := "-d 127.0.0.0/8 " + b.match()
 	switch {
-	case coversLoopback && b.offLoopback:
+	case coversLoopback && b.limit.offLoopback:
 		r.add(from, "%s -j RETURN", loopback)
 	case coversLoopback && hasRemoteEndpoints:
 		// The kernel cannot route a packet from 127.0.0.1 to another host. If no endpoint is on this
