@@ -58,7 +58,7 @@ func (p *limitedUsersPlugin) Admit(ctx context.Context, a admission.Attributes, 
 	}
 
 	if p.hostBalances {
-		omitSpareNodePorts(service, old)
+		omitSpareNodePorts(ctx, service, old)
 	}
 	keepNodePorts(service, old)
 	if p.isAdministrator(ctx, a) {

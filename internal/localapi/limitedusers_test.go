@@ -180,7 +180,10 @@ func testUnnamedNodePorts(t *testing.T, s *Server) {
 }
 
 func testSpareNodePorts(t *testing.T, s *Server) {
-	client := clientFor(t, s.AdminConfig())
+	var warnings strings.Builder
+	config := s.AdminConfig()
+	config.WarningHandlerWithContext, config.WarningHandler = nil, rest.NewWarningWriter(&warnings, rest.WarningWriterOptions{})
+	client := clientFor(t, config)
 	newNamespace(t, client, "spare")
 	owner := namespaceUser{t, client, "spare", "owner"}
 	for _, step := range []struct{ spec, want string }{
@@ -195,6 +198,10 @@ func testSpareNodePorts(t *testing.T, s *Server) {
 	} {
 		owner.apply("services", "web", step.spec, "")
 		owner.wantPorts("web", step.want)
+		if got, want := strings.Contains(warnings.String(), "has no effect"), strings.Contains(step.spec, "allocate"); got != want {
+			t.Errorf("%s: got the warnings %q", step.spec, &warnings)
+		}
+		warnings.Reset()
 	}
 }
 

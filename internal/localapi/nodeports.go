@@ -1,10 +1,15 @@
 package localapi
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
+	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/apiserver/pkg/warning"
 	core "k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/utils/ptr"
 )
@@ -12,9 +17,12 @@ import (
 // omitSpareNodePorts leaves a LoadBalancer only the node ports that a client has named. A cloud's load balancer
 // connects to node ports, so the API allocates them by default. Where the host is the load balancer, each would only be
 // a second, random port that is open.
-func omitSpareNodePorts(service, old *core.Service) {
+func omitSpareNodePorts(ctx context.Context, service, old *core.Service) {
 	if service.Spec.Type != core.ServiceTypeLoadBalancer || service.Spec.LoadBalancerClass != nil {
 		return
+	}
+	if requestsAllocation(service) {
+		warning.AddWarning(ctx, "", "spec.allocateLoadBalancerNodePorts has no effect, because the host is the load balancer; remove it, and set nodePort if you need one")
 	}
 	service.Spec.AllocateLoadBalancerNodePorts = new(false)
 	if !allocatesNodePorts(old) || len(service.ManagedFields) == 0 {
@@ -28,6 +36,16 @@ func omitSpareNodePorts(service, old *core.Service) {
 			service.Spec.Ports[i].NodePort = 0
 		}
 	}
+}
+
+// requestsAllocation reports whether a client has applied allocateLoadBalancerNodePorts: true, which is also the default.
+func requestsAllocation(service *core.Service) bool {
+	const field = "allocateLoadBalancerNodePorts"
+	appliesField := func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Operation == metav1.ManagedFieldsOperationApply && entry.FieldsV1 != nil && strings.Contains(entry.FieldsV1.GetRawString(), field)
+	}
+	isApplied := slices.ContainsFunc(service.ManagedFields, appliesField) || strings.Contains(service.Annotations[core.LastAppliedConfigAnnotation], field)
+	return isApplied && allocatesNodePorts(service)
 }
 
 // namedNodePorts returns the keys of the ports whose nodePort has a field manager.

@@ -28,7 +28,7 @@ func (e *RootError) Error() string { return "the account would be root on this h
 
 func rootErrorf(format string, args ...any) error { return &RootError{fmt.Sprintf(format, args...)} }
 
-const mayProxy = "may get nodes/proxy, and so run commands in every container"
+const mayProxy = "may get nodes/proxy, and so run commands in every container (for monitoring, nodes/metrics and nodes/stats are enough)"
 
 // confineAccount confines an account that is about to get its role.
 func (m *Manager) confineAccount(ctx context.Context, a Account) error {
