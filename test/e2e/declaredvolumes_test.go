@@ -83,9 +83,14 @@ func TestDataInAnImageVolume(t *testing.T) {
 // databaseImage returns the archive of an image that declares the VOLUME /data/tables.
 func databaseImage(t *testing.T) string {
 	t.Helper()
+	return imageWithVolume(t, "/data/tables")
+}
+
+func imageWithVolume(t *testing.T, path string) string {
+	t.Helper()
 	var archive strings.Builder
 	_, err := ociimage.Build(&archive, ociimage.Image{
-		Refs: []string{"holdfast.local/db:latest"}, Entrypoint: []string{"/demo"}, User: "db", Volumes: []string{"/data/tables"},
+		Refs: []string{"holdfast.local/db:latest"}, Entrypoint: []string{"/demo"}, User: "db", Volumes: []string{path},
 		Files: map[string]ociimage.File{
 			"/demo":       {Mode: 0o755, Content: readBytes(t, filepath.Join(testenv.RuntimeDir(t), "demo"))},
 			"/etc/passwd": {Mode: 0o644, Content: []byte("db:x:999:998::/:/demo\n")},

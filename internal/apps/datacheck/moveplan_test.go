@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
