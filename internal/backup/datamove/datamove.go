@@ -57,7 +57,9 @@ func Run(ctx context.Context, in *instance.Instance, application string, overwri
 				progress.Step(fmt.Sprintf("stopping application %s, which can write the same data; it starts again with %s", other, application))
 			}
 			moves, err := agent.BeginMove(ctx, application)
-			if err != nil {
+			if err != nil && ctx.Err() != nil {
+				return fmt.Errorf("%w: application %s may be stopped; to continue, run the command again", context.Cause(ctx), application)
+			} else if err != nil {
 				return err
 			}
 			if err := r.copyAll(ctx, moves); err != nil {
