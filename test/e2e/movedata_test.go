@@ -257,7 +257,7 @@ func TestOutdatedCopyStaysHeld(t *testing.T) {
 	n.write("other.yaml", workload("other", "/old"))
 	n.waitForApp("other")
 	n.demo("deployment/other", "write", "/data/own", "other")
-	n.fails("holdfast start db --move-data --overwrite", "application db is unchanged: another workload uses the files")
+	n.fails("holdfast start db --move-data --overwrite", "application db is unchanged: a workload uses the files")
 }
 
 // TestMoveOfASharedDirectory moves a directory that two applications write.

@@ -13,7 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/treediff"
 )
 
-// A Comparison has the first few paths in which two places differ. See [treediff.Pair] for both lists.
+// A Comparison has the first few paths in which two places differ. See [treediff.Pair]; missing includes the
+// deleted paths.
 type Comparison struct {
 	missing, foreign []string
 	err              error
@@ -130,6 +131,9 @@ func (s *volumeView) compareFiles(ctx context.Context, e change, f finding) Comp
 
 	found, err := fscall.Await(ctx, func() (c Comparison, err error) {
 		c.missing, err = pair.Missing(ctx)
+		if err == nil && len(c.missing) == 0 && !f.old.isEmpty() { // A deletion is a write too.
+			c.missing, err = withoutSource.Deleted(ctx)
+		}
 		if err == nil && (len(c.missing) > 0 || e.PlansMove) {
 			c.foreign, err = withoutSource.Foreign(ctx)
 		}

@@ -78,6 +78,9 @@ type History struct {
 	Neighbors     []manifest.Document
 	NeighborsDown []manifest.Key
 
+	// MayBeUnrelated is set if the node only guesses that the edit renames the application.
+	MayBeUnrelated bool
+
 	// Earlier is [Result.Comparisons] of the previous check of this edit.
 	Earlier Comparisons
 	// CannotStop is set if the caller will not stop [Result.Writers], so that they hold the edit.

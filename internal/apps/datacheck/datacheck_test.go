@@ -68,6 +68,14 @@ func TestCheck(t *testing.T) {
 		"it never had a file": {before: onHost, after: app(), prepare: "rm old/table", want: "applied"},
 		"mv":                  {before: onHost, after: app("/data=host:new"), prepare: "mv old new", want: "applied"},
 
+		"a replacement with its own data": {
+			before: onHost, after: runs("site", "app", "/data=host:new"), prepare: "mkdir new; touch new/own", history: History{MayBeUnrelated: true}, want: "warned",
+		},
+		"a rename with an outdated copy": {
+			before: onHost, after: runs("site", "app", "/data=host:new"), prepare: "cp -a old new; echo more >>old/table", history: History{MayBeUnrelated: true}, want: "held",
+		},
+		"a copy with a deleted file": {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new; touch new/mail; touch -d 2020-01-01 new", want: `held: "mail"`},
+
 		"an outdated copy":                  {before: onHost, after: app("/data=host:new"), prepare: "cp -a old new; echo more >>old/table", want: `held: "table" missing or different`},
 		"another single file":               {before: onHost, after: app("/data=host:new"), prepare: "rm -r old; echo 1 >old; echo 22 >new", want: `held: "old" missing`},
 		"a copy one level too deep":         {before: onHost, after: app("/data=host:new"), prepare: "mkdir new; cp -a old new", want: "held"},

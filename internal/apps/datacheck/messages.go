@@ -27,7 +27,11 @@ func (s *volumeView) problemOf(ctx context.Context, e change, losses []finding, 
 		}
 	}
 
-	remedy := found.editRemedy() + found.Move.remedy(e.Application) + "; " + WithoutDataRemedy(e.Application)
+	var stopAll shellword.Remedy
+	if slices.ContainsFunc(losses, func(f finding) bool { return len(f.otherWriters) > 0 && !f.next.isEmpty() && len(f.missing) == 0 }) {
+		stopAll = "; or, if the copy is complete, stop all applications that write the data, and then start them"
+	}
+	remedy := found.editRemedy() + found.Move.remedy(e.Application) + stopAll + "; " + WithoutDataRemedy(e.Application)
 	isErased := func(f finding) bool { return f.inImage && f.target() == "" }
 	lacksDisk := func(f finding) bool { return f.old.isEmpty() && s.missingDisk(f.source()) != nil }
 	switch {

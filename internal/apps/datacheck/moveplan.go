@@ -74,7 +74,7 @@ func (s *volumeView) planMoves(ctx context.Context, e change, findings []finding
 		switch {
 		case f.next.isEmpty():
 		case len(f.foreign) > 0 && s.isInUse(e, m.To, m.From):
-			p.Err = cmp.Or(p.Err, fmt.Errorf("another workload uses the files in %s, so they must stay", m.To))
+			p.Err = cmp.Or(p.Err, fmt.Errorf("a workload uses the files in %s, so they must stay", m.To))
 		case len(f.foreign) > 0 && !e.Overwrite:
 			errForeign = &foreignError{source: m.From, target: m.To, names: f.foreign}
 		}

@@ -122,6 +122,9 @@ func (s *volumeView) decide(ctx context.Context, e change, f finding, isDeclared
 		}
 	default:
 		f = s.compare(ctx, e, f)
+		if f.outcome == held && e.MayBeUnrelated && len(f.foreign) > 0 && !f.inImage { // The new application has its own data.
+			f.outcome = warned
+		}
 		f.isVacated = f.outcome == held && !f.isInner && s.countEntries(ctx, f.source()) < e.Table[f.source()].Entries
 	}
 

@@ -14,6 +14,7 @@ import (
 // DataHistory returns what the checks of an edit need to know of the application's data.
 func (r *Record) DataHistory(application string) datacheck.History {
 	h := datacheck.History{Application: application, Table: r.Data, Down: r.DownWorkloads, Moves: r.Moves, ImageData: r.ImageData}
+	h.MayBeUnrelated = r.Rename != nil && r.Rename.Revision == 0
 	if r.Active != nil {
 		h.LeftBehind = r.Active.LeftBehind
 	}

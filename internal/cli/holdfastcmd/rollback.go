@@ -30,8 +30,8 @@ func newRollback(g *global) *cobra.Command {
 		Long: `Undoes the last change, or applies a good revision that "holdfast history" lists.
 If the last change is unclear, as when an edit is held, it asks for a revision.
 Data is not rolled back: check first that the old version can read it. If the
-revision uses another claim or host directory, the application returns to that
-older data.
+revision uses another claim or host directory, and that lacks a later write, the
+rollback is rejected.
 
 Your files are not changed. The node runs the older revision until you edit them.
 

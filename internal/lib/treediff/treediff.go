@@ -60,6 +60,13 @@ func (p Pair) Missing(ctx context.Context) ([]string, error) {
 	})
 }
 
+// Deleted returns the first few further paths of a Copy that lacks nothing, if Original may have had them at the time
+// of the copy. That is so if their directory has changed later in Original than in Copy.
+func (p Pair) Deleted(ctx context.Context) ([]string, error) {
+	w := &walker{Pair: p, matches: func(_, _ file) (bool, error) { return true, nil }, needsNewerDir: true}
+	return w.run(ctx, p.Copy, p.Original)
+}
+
 // Foreign returns the first few paths of Copy that are not known to be from Original. A file is from Original if that
 // has a newer file of its name, or a file that begins with its content, as after an interrupted copy.
 func (p Pair) Foreign(ctx context.Context) ([]string, error) {
@@ -117,10 +124,16 @@ type walker struct {
 	Pair
 	// matches compares two regular files.
 	matches func(a, b file) (bool, error)
-	found   []string
+	// needsNewerDir is set if a missing path counts only in a directory that is newer in the other tree.
+	needsNewerDir bool
+	found         []string
 }
 
 func (p Pair) walk(ctx context.Context, a, b string, matches func(a, b file) (bool, error)) ([]string, error) {
+	return (&walker{Pair: p, matches: matches}).run(ctx, a, b)
+}
+
+func (w *walker) run(ctx context.Context, a, b string) ([]string, error) {
 	var tops [2]file
 	for i, name := range []string{a, b} {
 		top, err := openTop(name)
@@ -133,7 +146,6 @@ func (p Pair) walk(ctx context.Context, a, b string, matches func(a, b file) (bo
 		tops[i] = top
 	}
 
-	w := &walker{Pair: p, matches: matches}
 	err := w.visit(ctx, ".", tops[0], tops[1])
 	return w.found, err
 }
@@ -209,6 +221,9 @@ func (w *walker) visitDir(ctx context.Context, at string, a, b file) error {
 		childB, errB := stat(dirB, name)
 		if err := errors.Join(errA, errB); err != nil {
 			return fmt.Errorf("%q: %w", child, err)
+		}
+		if w.needsNewerDir && childB.FileInfo == nil && (b.FileInfo == nil || !b.ModTime().After(a.ModTime())) {
+			continue
 		}
 		if err := w.visit(ctx, child, childA, childB); err != nil || len(w.found) == maxNames {
 			return err

@@ -56,6 +56,24 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
+func TestDeleted(t *testing.T) {
+	const setup = "mkdir -p old/spool; touch old/spool/mail old/table; touch -d 2020-01-01 old old/spool; cp -a old new; "
+	for name, tc := range map[string]struct{ script, want string }{
+		"a deleted file":                 {"rm old/spool/mail", "spool/mail"},
+		"a deleted directory":            {"rm -r old/spool", "spool"},
+		"a temporary file":               {"touch old/lock; rm old/lock", ""},
+		"a file that is added to a copy": {"touch new/extra", ""},
+		"a copy among other files":       {"rm -r new; mkdir new; touch new/other; cp -a old/. new", ""},
+		"a deletion in another place":    {"touch new/extra old/spool", ""},
+	} {
+		dir := t.TempDir()
+		shell(t, dir, setup+tc.script)
+		if got, err := (Pair{Original: dir + "/old", Copy: dir + "/new"}).Deleted(t.Context()); err != nil || strings.Join(got, " ") != tc.want {
+			t.Errorf("%s: got %q (%v), want %q", name, got, err, tc.want)
+		}
+	}
+}
+
 // TestEveryWriteIsFound changes one byte of one file in a random tree, whose copy has other times.
 func TestEveryWriteIsFound(t *testing.T) {
 	random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
