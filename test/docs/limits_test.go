@@ -42,11 +42,11 @@ var limitConstants = map[string]string{
 	"pending pods of a controller":                                    "internal/localapi maxBacklog",
 	"replicas of a StatefulSet with claim templates":                  "internal/apps/writers maxReplicas",
 
-	"length of a path in a volume":          "internal/linux/treetar maxPath",
-	"apparent size of a claim's files":      "internal/backup/upload maxApparentBytes maxApparentRatio",
-	"list of the volumes in one backup":     "internal/backup/catalog MaxTagBytes",
-	"apparent size of a new host directory": "internal/backup/coverage MaxUnaskedBytes",
-	"index of a backup":                     "internal/backup/archive indexLimit",
+	"length of a path in a volume":      "internal/linux/treetar maxPath",
+	"apparent size of a claim's files":  "internal/backup/upload maxApparentBytes maxApparentRatio",
+	"list of the volumes in one backup": "internal/backup/catalog MaxTagBytes",
+	"apparent size of a new host directory, or of a directory without manifests in the manifest directory": "internal/backup/coverage MaxUnaskedBytes",
+	"index of a backup": "internal/backup/archive indexLimit",
 
 	"files in an image archive": "internal/runtimehost/ociimage maxEntries",
 	"size of a list of images":  "internal/runtimehost/imagedir maxListSize",

@@ -117,8 +117,9 @@ func (h frozenHost) testRootDirectory() {
 	h.eventually(`test -z "$(holdfast kubectl get configmap gone --ignore-not-found 2>&1)"`)
 	h.eventually("holdfast kubectl get pvc notes -o yaml | grep holdfast.dev/applied-as")
 
-	// The record of the move says that the old claim is outdated, so the node holds an edit that returns to it.
+	// The old claim of the move is missing a later write, so the node holds an edit that returns to it.
 	if _, ok := h.states["moved"]; ok {
+		h.must("holdfast kubectl exec deployment/moved -- /demo write /data/later row")
 		h.must("sed -i 's/claimName: moved-to/claimName: moved-from/' " + instance.DefaultRoot + "/manifests/moved.yaml")
 		h.states["moved"] = "Held"
 		if err := await(h.checkStates); err != nil {
