@@ -144,7 +144,7 @@ func (r *restore) ofVolume(it *item) outcome {
 }
 
 // ofOmittedData says that data without a backup stays as it is. On a new host, a host directory that a pod writes is
-// created so that the pod can write it. A claim never starts empty.
+// created so that the pod can write it. So is the hostPath of a PersistentVolume, but no volume in a pool.
 func (r *restore) ofOmittedData(it *item) outcome {
 	_, existed := r.saved[it.path]
 	_, exists := r.before[it.path]
@@ -152,11 +152,11 @@ func (r *restore) ofOmittedData(it *item) outcome {
 	if isAmongManifests && existed && !exists {
 		return restored | unchanged // Every backup has a single file next to the manifests.
 	}
-	if !r.isOnNewHost || !existed || exists || it.isFile || it.isClaim() {
+	if !r.isOnNewHost || !existed || exists || it.isFile || (it.isClaim() && it.app.claims[strings.TrimPrefix(it.name, "default/")] == "") {
 		return unchanged
 	}
 	isWritten := slices.Contains(it.app.mounts, mount{item: it})
-	if isWritten && it.subPath == "" && !it.isLinked && !r.source.isOld {
+	if isWritten && !it.isClaim() && it.subPath == "" && !it.isLinked && !r.source.isOld {
 		return recreated
 	}
 	return recreated | unchanged
