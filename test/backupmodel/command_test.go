@@ -54,7 +54,7 @@ func (c command) with(args ...string) command {
 // prepare returns the process of a command for the host's node.
 func (h *host) prepare(c command) *exec.Cmd {
 	words := slices.Concat(c.prefix, []string{cmp.Or(c.program, holdfastBin)}, c.args)
-	cmd := exec.Command(words[0], words[1:]...) //nolint:noctx // the cleanup runs commands too
+	cmd := exec.Command(words[0], words[1:]...) // The cleanup runs commands too, so there is no context.
 	cmd.Env = append(os.Environ(), "HOLDFAST_ROOT_DIR="+h.root, "PATH="+filepath.Dir(holdfastBin)+":"+os.Getenv("PATH"), "KUBECONFIG=")
 	cmd.Env = append(cmd.Env, h.env...)
 	cmd.Stdin = strings.NewReader(c.input)

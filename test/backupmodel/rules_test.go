@@ -53,7 +53,7 @@ func (r *restore) inBackup(it *item) bool {
 	case volume:
 		return r.source.hasVolumes
 	case plain:
-		return isInManifestDir && !(isGitDir(it) && r.source.omitsGit)
+		return isInManifestDir && (!isGitDir(it) || !r.source.omitsGit)
 	case symlink:
 		return isInManifestDir && !r.source.isOld
 	default:

@@ -55,7 +55,7 @@ func newRunningNode(h *host) runningNode {
 	h.env = []string{"HOLDFAST_RUNTIME_DIR=" + bundled}
 
 	// The DNS server and the pods do not run as root, so they cannot enter the test's own directory.
-	dir, err := os.MkdirTemp("", "model-") //nolint:usetesting // see above
+	dir, err := os.MkdirTemp("", "model-")
 	h.must(err)
 	h.t.Cleanup(func() { h.must(os.RemoveAll(dir)) })
 	h.must(os.Chmod(dir, 0o755))

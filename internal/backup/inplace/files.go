@@ -63,7 +63,7 @@ func isEditable(path string, op Op) bool {
 	case kind == link:
 		return isEditable(filepath.Dir(path), MakeDir)
 	default:
-		isMounted, err := mountinfo.Mounted(path)
+		isMounted, _, err := mountinfo.MountedFast(path)
 		return err == nil && !isMounted && unix.Access(path, unix.W_OK) == nil && isEditable(filepath.Dir(path), MakeDir)
 	}
 }

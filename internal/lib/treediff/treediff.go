@@ -113,7 +113,7 @@ func openTop(name string) (file, error) {
 	}
 	top, err := stat(dir, filepath.Base(resolved))
 	if top.FileInfo == nil {
-		dir.Close()
+		dir.Close() //nolint:errcheck // nothing is written
 		return file{}, err
 	}
 	return top, nil
@@ -141,7 +141,7 @@ func (w *walker) run(ctx context.Context, a, b string) ([]string, error) {
 			return nil, err
 		}
 		if top.dir != nil {
-			defer top.dir.Close()
+			defer top.dir.Close() //nolint:errcheck // nothing is written
 		}
 		tops[i] = top
 	}
@@ -198,14 +198,14 @@ func (w *walker) visitDir(ctx context.Context, at string, a, b file) error {
 	if err != nil {
 		return fmt.Errorf("%q: %w", at, err)
 	}
-	defer dirA.Close()
+	defer dirA.Close() //nolint:errcheck // nothing is written
 
 	var dirB *os.Root
 	if b.FileInfo != nil {
 		if dirB, err = b.dir.OpenRoot(b.name); err != nil {
 			return fmt.Errorf("%q: %w", at, err)
 		}
-		defer dirB.Close()
+		defer dirB.Close() //nolint:errcheck // nothing is written
 	}
 
 	names, err := namesIn(dirA)

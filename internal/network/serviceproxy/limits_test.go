@@ -50,11 +50,12 @@ func (f *fixture) served(t *testing.T) string {
 	var all []string
 	for _, b := range f.bindings {
 		place := ""
-		if b.addr.IsValid() {
+		switch {
+		case b.addr.IsValid():
 			place = b.addr.String()
-		} else if slices.Contains(rules, "-d 127.0.0.0/8 "+b.match()+" -j RETURN") {
+		case slices.Contains(rules, "-d 127.0.0.0/8 "+b.match()+" -j RETURN"):
 			place = "lan"
-		} else if slices.Contains(rules, b.match()+" -m addrtype --src-type LOCAL -j RETURN") {
+		case slices.Contains(rules, b.match()+" -m addrtype --src-type LOCAL -j RETURN"):
 			place = "others"
 		}
 		all = append(all, fmt.Sprint(place, ":", b.port))
