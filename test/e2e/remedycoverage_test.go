@@ -12,7 +12,7 @@ import (
 // withoutCommand has the codes whose remedy is only advice. The helpers that wait for a problem verify that.
 var withoutCommand = strings.Fields(`
 	AuditLogFailing BackupIncomplete BackupLarge BackupNotIncremental BackupRetentionFailed BindAddressMissing CPUPinningFailed CPUsNotExclusive CertificateInvalid CheckpointFailed
-	ChecksSkipped ClaimFrozen ClaimNotExpanded DNSDown DNSForwardingFailing DRACheckpointDamaged
+	ChecksSkipped ClaimFrozen ClaimNotExpanded DNSDown DNSForwardingFailing DRACheckpointDamaged DataLeftBehind
 	DependencyNotReady DeviceCheckpointDamaged EncryptionIncomplete EventsRejected ExportRecordDamaged FieldContested GracefulShutdownUnavailable
 	HelmReleaseFailed HelmRemovalPending HelmSchemaSkipped HistoryNotSaved HostPathNotBackedUp ImageArchiveInvalid ImageCleanupFailed
 	ImageListFailed IneffectiveField IngressCertificateExpiring IngressCertificateMissing IngressServiceMissing
