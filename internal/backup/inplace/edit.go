@@ -198,8 +198,11 @@ func syncFilesystems(dirs []string) error {
 	synced := map[uint64]bool{}
 	for _, dir := range dirs {
 		info, err := os.Stat(dir)
-		if err != nil {
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 			continue
+		}
+		if err != nil {
+			return err
 		}
 		device := info.Sys().(*syscall.Stat_t).Dev
 		if synced[device] {
