@@ -38,6 +38,7 @@ func (a *simApp) diskDir(disk int, volume string) string {
 // resetDisks leaves only the first disk. All histories use the same paths, so that they share their parsed documents.
 func (a *simApp) resetDisks() {
 	testkit.Must(a.w.t, os.RemoveAll(a.dir("disks")))
+	testkit.Must(a.w.t, os.RemoveAll(a.dir(missing)))
 	for _, volume := range movedVolumes() {
 		testkit.WriteFile(a.w.t, a.diskDir(0, volume)+"/table", "")
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/imagepin"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // This file models the Deployment controller, the kubelet and the registry. The API shares maps and slices
@@ -183,6 +185,9 @@ func (a *simApp) startContainer(p *simPod) {
 		return
 	}
 
+	if a.w.host == nil && mountOf(&p.Spec).dir == a.dir(missing) {
+		testkit.Must(a.w.t, os.MkdirAll(a.dir(missing), 0o755)) // as the runtime does
+	}
 	if p.image != nil {
 		p.container.RestartCount++
 	}
