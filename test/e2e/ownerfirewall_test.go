@@ -116,9 +116,10 @@ func TestOwnersFirewall(t *testing.T) {
 	n.subtest("Docker", func(t *testing.T) {
 		try(t, reset+"true")
 		try(t, dockerChains, iptables("-I", "DOCKER-USER -i eth0 -j DROP", toPods, true))
-		const list = "iptables -F DOCKER-USER; iptables -A DOCKER-USER -m conntrack --ctstate ESTABLISHED -j RETURN; iptables -A DOCKER-USER ! -i eth0 -j RETURN; "
+		const list = "iptables -F DOCKER-USER; iptables -A DOCKER-USER -m conntrack --ctstate ESTABLISHED -j RETURN; "
+		// Docker has started after the node, and the list does not have the pods.
 		try(t, list+"iptables -A DOCKER-USER -s "+lanAddress+" -j RETURN; iptables -A DOCKER-USER -j DROP",
-			rule{"iptables -R DOCKER-USER 3 -s 192.0.2.0/24 -j RETURN", "iptables -R DOCKER-USER 3 -s " + lanAddress + " -j RETURN", toPods, ""})
+			rule{"iptables -R DOCKER-USER 2 -s 192.0.2.0/24 -j RETURN", "iptables -R DOCKER-USER 2 -s " + lanAddress + " -j RETURN", toPods, ""})
 	})
 	n.subtest("ufw", func(t *testing.T) {
 		ufw := newUFW(t) + " "

@@ -16,8 +16,8 @@ type chain struct {
 	table, name string
 	parent      string   // the built-in chain whose first rule jumps here
 	rules       []string // in the syntax of iptables
-	// staysFirst moves the jump back to the top if other software inserts a rule before it.
-	staysFirst bool
+	// precedes, if not nil, moves the jump back to the top if other software inserts such a rule before it.
+	precedes func(iptables.Rule) bool
 }
 
 // chains returns the desired chains for one of the subnets. They span two tables because only nat
@@ -49,6 +49,8 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			parent: "FORWARD",
 			// Docker and many hardened hosts set the FORWARD policy to DROP.
 			rules: n.forwardRules(subnet),
+			// Docker inserts its jump at the top when it starts, and a list of clients in that chain would cut all pods off.
+			precedes: func(rule iptables.Rule) bool { return rule.Value("-j") == "DOCKER-USER" },
 		},
 		{
 			table:  "filter",
@@ -56,8 +58,8 @@ func (n Net) chains(subnet netip.Prefix) []chain {
 			parent: "FORWARD",
 			// A rule against the connections from an interface must not cut pods off from that interface,
 			// whether it was inserted before or after the node started.
-			rules:      []string{fmt.Sprintf("-o %s %s --ctdir REPLY -j ACCEPT", n.Bridge, established)},
-			staysFirst: true,
+			rules:    []string{fmt.Sprintf("-o %s %s --ctdir REPLY -j ACCEPT", n.Bridge, established)},
+			precedes: func(rule iptables.Rule) bool { return !strings.HasPrefix(rule.Value("-j"), chainPrefix) },
 		},
 		{
 			table:  "nat",
@@ -144,14 +146,11 @@ func (c chain) jumps(table iptables.Table) (count int) {
 	return count
 }
 
-// isPreceded reports whether a rule of other software comes before the jump to c.
-func (c chain) isPreceded(table iptables.Table) bool {
-	for _, rule := range table.ByChain()[c.parent] {
-		if target := rule.Value("-j"); target == c.name || !strings.HasPrefix(target, chainPrefix) {
-			return target != c.name
-		}
-	}
-	return false
+// isMisplaced reports whether the jump to c is missing, or comes after a rule that it must precede.
+func (c chain) isMisplaced(table iptables.Table) bool {
+	rules := table.ByChain()[c.parent]
+	jump := slices.IndexFunc(rules, func(rule iptables.Rule) bool { return slices.Equal(rule.Args, []string{"-j", c.name}) })
+	return jump < 0 || c.precedes != nil && slices.ContainsFunc(rules[:jump], c.precedes)
 }
 
 // deleteJumps returns the commands that delete the jumps to c. Where iptables cannot, it deletes them itself.
@@ -197,7 +196,7 @@ func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed b
 		if rules, ok := table.ByChain()[c.name]; !ok || !iptables.SameRules(c.rules, rules) {
 			input.WriteString(c.restoreInput())
 		}
-		if c.jumps(table) == 0 || c.staysFirst && c.isPreceded(table) {
+		if c.isMisplaced(table) {
 			deletions, err := c.deleteJumps(family, table)
 			if err != nil {
 				return true, err
