@@ -227,6 +227,7 @@ func testOwnersServices(t *testing.T, s *Server) {
 		`{"spec": {"loadBalancerSourceRanges": null}}`,
 		`{"spec": {"selector": {"app": "b"}}}`,
 		`{"metadata": {"annotations": {"service.beta.kubernetes.io/load-balancer-source-ranges": "0.0.0.0/0"}}}`,
+		`{"metadata": {"labels": {"service.kubernetes.io/service-proxy-name": ""}}}`,
 	} {
 		user.patch("services/owners", patch, rejection)
 	}

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	core "k8s.io/kubernetes/pkg/apis/core"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/kube/portlist"
 )
 
@@ -65,10 +66,11 @@ func (p *limitedUsersPlugin) validateService(ctx context.Context, a admission.At
 	return nil
 }
 
-// hasSameSpec compares the specs of two Services, and the annotations that stand for fields of the spec.
+// hasSameSpec compares the specs of two Services, and the annotations and labels that act like fields of the spec.
 func hasSameSpec(a, b *core.Service) bool {
 	const sourceRanges = corev1.AnnotationLoadBalancerSourceRangesKey
 	return equality.Semantic.DeepEqual(a.Spec, b.Spec) &&
+		metav1.HasLabel(a.ObjectMeta, loadbalancer.ProxyNameLabel) == metav1.HasLabel(b.ObjectMeta, loadbalancer.ProxyNameLabel) &&
 		requestedAddresses(a) == requestedAddresses(b) &&
 		a.Annotations[sourceRanges] == b.Annotations[sourceRanges]
 }

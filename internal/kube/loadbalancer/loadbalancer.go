@@ -14,6 +14,9 @@ const (
 	legacyAddressesAnnotation = "metallb.universe.tf/loadBalancerIPs"
 )
 
+// ProxyNameLabel marks a Service that another proxy handles, whatever the label's value is.
+const ProxyNameLabel = "service.kubernetes.io/service-proxy-name"
+
 // IsDefault reports whether a Service is a LoadBalancer without a class. A LoadBalancer with a
 // class belongs to the controller of that class.
 func IsDefault(service *v1.Service) bool {

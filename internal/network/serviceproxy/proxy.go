@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/proxy"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/loadbalancer"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -33,9 +34,6 @@ const (
 	// drainTimeout bounds WaitDrained. A healthy node needs only a small fraction of that time.
 	drainTimeout = 5 * time.Second
 )
-
-// proxyNameLabel marks a Service that another proxy handles.
-const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 
 // Config configures a Proxy. A field is required unless its comment gives a default.
 type Config struct {
@@ -141,7 +139,7 @@ func (p *Proxy) onService(previous, current *v1.Service) {
 // unlessForeign returns the Service, or nil if the Service belongs to another proxy.
 func unlessForeign(service *v1.Service) *v1.Service {
 	if service != nil {
-		if _, ok := service.Labels[proxyNameLabel]; !ok {
+		if _, ok := service.Labels[loadbalancer.ProxyNameLabel]; !ok {
 			return service
 		}
 	}
