@@ -47,6 +47,11 @@ func isVacant(path string) bool {
 	return err == nil && len(entries) == 0
 }
 
+func isEmptyFile(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
+}
+
 // isEditable reports whether an edit of a path can succeed. That is not so on a read-only filesystem, for an immutable
 // file, or for the replacement of a mount point.
 func isEditable(path string, op Op) bool {

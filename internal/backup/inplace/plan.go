@@ -9,7 +9,7 @@
 //	anything else                          is never touched
 //
 // Single old files could corrupt a database: SQLite replays a stale log over a newer file. So a directory without
-// manifests is restored whole or not at all, and no other file is added next to one that stays as it is and differs.
+// manifests is restored whole or not at all, and so is a family of files next to manifests, such as app.db and app.db-wal.
 // Behind a symlink and in a pod's volume, only what is missing is written.
 //
 // [New] reads both trees and changes nothing. Its edits are data, which rootswap commits along with the node's store,
@@ -88,8 +88,12 @@ type entry struct {
 	name string
 	path string // in a real directory
 	zone zone
-	// isBesideNewer is set if a file in the same directory keeps other content than the backup has.
-	isBesideNewer bool
+	// hasNewerRelative is set if a file of its family stays, and the backup does not have that file's content.
+	hasNewerRelative bool
+}
+
+func (e entry) child(name string) entry {
+	return entry{name: filepath.Join(e.name, name), path: filepath.Join(e.path, name), zone: e.zone}
 }
 
 type planner struct {
@@ -205,13 +209,13 @@ func (p *planner) visitChildren(dir entry) error {
 		children.Insert(child.Name())
 	}
 
-	var entries []entry
-	for _, child := range sets.List(children) {
-		entries = append(entries, entry{name: filepath.Join(dir.name, child), path: filepath.Join(dir.path, child), zone: dir.zone})
+	newer, err := p.newerFamilies(dir)
+	if err != nil {
+		return err
 	}
-	hasNewer := slices.ContainsFunc(entries, p.staysNewer)
-	for _, e := range entries {
-		e.isBesideNewer = hasNewer
+	for _, child := range sets.List(children) {
+		e := dir.child(child)
+		e.hasNewerRelative = newer.Has(familyOf(child))
 		if err := p.visit(e); err != nil {
 			return err
 		}
@@ -219,20 +223,15 @@ func (p *planner) visitChildren(dir entry) error {
 	return nil
 }
 
-// staysNewer reports whether a file that is no manifest will keep other content than the backup has.
-func (p *planner) staysNewer(e entry) bool {
-	if p.manifests.Has(e.name) || p.mayReplace(e) {
-		return false
-	}
-	saved := digest(p.savedPath(e))
-	kind, _ := kindOf(e.path) // The visit reports an error.
-	return saved != "" && kind == file && saved != digest(e.path)
-}
-
 // mayReplace reports whether the backup's version of a file may take the place of the present one.
 func (p *planner) mayReplace(e entry) bool {
-	isRequested := p.Overwrite && !slices.Contains(p.Volumes, e.path)
-	return e.zone == whole || (e.zone == own && (p.manifests.Has(e.name) || isRequested))
+	isRequested := p.Overwrite && !e.hasNewerRelative && !slices.Contains(p.Volumes, e.path)
+	return e.zone == whole || (e.zone == own && (p.isRead(e.name) || isRequested))
+}
+
+// isRead reports whether a file decides what the node runs.
+func (p *planner) isRead(name string) bool {
+	return p.manifests.Has(name) || filepath.Base(name) == manifestdir.IgnoreFile
 }
 
 func (p *planner) visit(e entry) error {
@@ -321,10 +320,8 @@ func (p *planner) visitContent(e entry) error {
 
 // visitFile handles a file of the backup.
 func (p *planner) visitFile(e entry, present kind) {
-	isRead := p.manifests.Has(e.name) || filepath.Base(e.name) == manifestdir.IgnoreFile
-	mayFill := isRead || (e.zone != volume && !e.isBesideNewer)
-
-	isWritten := (p.mayReplace(e) && present == file) || (mayFill && isVacant(e.path))
+	mayFill := p.isRead(e.name) || (e.zone != volume && !e.hasNewerRelative)
+	isWritten := (p.mayReplace(e) && present == file) || (mayFill && (isVacant(e.path) || isEmptyFile(e.path)))
 	if !isSameFile(p.savedPath(e), e.path) && (!isWritten || !p.edit(e, Edit{Op: WriteFile})) {
 		p.leave(e)
 	}

@@ -119,6 +119,24 @@ func TestRules(t *testing.T) {
 			want:    tree{"m/a/app.yaml": "old", "m/a/app.db": "new", "m/b/app.yaml": "old", "m/b/app.conf": "old"},
 			left:    "a/app.db a/app.db-wal",
 		},
+		"an overwrite puts no old database next to a newer log": {
+			saved:     tree{"app.yaml": "old", "app.db": "old", "nginx.conf": "old"},
+			present:   tree{"m/app.db": "new", "m/app.db-wal": "new", "m/nginx.conf": "new"},
+			overwrite: true,
+			want:      tree{"m/app.yaml": "old", "m/app.db": "new", "m/app.db-wal": "new", "m/nginx.conf": "old"},
+			left:      "app.db",
+		},
+		"a missing or empty file returns next to an unrelated newer one": {
+			saved:   tree{"htpasswd": "old", "key.pem": "old", "nginx.conf": "old"},
+			present: tree{"m/key.pem": "", "m/nginx.conf": "new", "m/README.md": "new"},
+			want:    tree{"m/htpasswd": "old", "m/key.pem": "old", "m/nginx.conf": "new", "m/README.md": "new"},
+			left:    "nginx.conf",
+		},
+		"an ignore file decides what runs": {
+			saved:   tree{".holdfastignore": "old"},
+			present: tree{"m/.holdfastignore": "new"},
+			want:    tree{"m/.holdfastignore": "old"},
+		},
 		"a file that a pod writes is not overwritten": {
 			saved:     tree{"app.db": "old"},
 			present:   tree{"m/app.db": "new"},
@@ -203,7 +221,7 @@ func TestRules(t *testing.T) {
 func randomTree(random *rand.Rand, content string) tree {
 	files := tree{}
 	for _, dir := range []string{"", "a/", "b/", "db/", "a/db/", "a/db/wal/"} {
-		names := []string{"1", "2"}
+		names := []string{"x.1", "x.1-log", "y.conf"}
 		if !strings.Contains(dir, "db") {
 			names = append(names, "x.yaml", "y.yaml")
 		}
@@ -222,6 +240,8 @@ func within(files tree, dir string) tree {
 	maps.DeleteFunc(inside, func(name, _ string) bool { return !fspath.Within(name, dir) })
 	return inside
 }
+
+func hasManifest(files tree, dir string) bool { return files[dir+"x.yaml"]+files[dir+"y.yaml"] != "" }
 
 // Each restore is killed after a random edit, and then repeated.
 func TestGeneratedTrees(t *testing.T) {
@@ -263,10 +283,15 @@ func TestGeneratedTrees(t *testing.T) {
 			}
 		}
 		for _, dir := range []string{"", "a/", "b/"} {
-			for added, other := range map[string]string{dir + "1": dir + "2", dir + "2": dir + "1"} {
-				if before[added] == "" && after[added] != "" && saved[other] != "" && after[other] != saved[other] {
-					fail(added, "no old file is added next to a newer one")
-				}
+			if !hasManifest(saved, dir) && !hasManifest(before, dir) {
+				continue // It is restored whole or not at all.
+			}
+			family := func(files tree) [2]string { return [2]string{files[dir+"x.1"], files[dir+"x.1-log"]} }
+			if got := family(after); got != family(before) && got != family(saved) {
+				fail(dir+"x.1", "a family has its files, or those of the backup")
+			}
+			if name := dir + "y.conf"; before[name] == "" && after[name] != saved[name] {
+				fail(name, "a missing file without a family returns")
 			}
 		}
 		if again := h.plan(t).Edits; slices.ContainsFunc(again, func(e Edit) bool { return e.Op != MakeDir }) {
