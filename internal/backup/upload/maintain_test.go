@@ -54,6 +54,27 @@ func TestRetention(t *testing.T) {
 	}
 }
 
+func TestRetentionKeepsTheBackupOfAnEmptiedFile(t *testing.T) {
+	for _, mode := range []string{"consistent", "live"} {
+		t.Run(mode, func(t *testing.T) {
+			h := newHost(t)
+			h.DeleteClaim(db)
+			dir := h.Disk + "/site"
+			h.WriteNote("precious", dir)
+			h.AddWorkload("site", h.NoteFile(dir), mode)
+			h.backUp()
+			testkit.Must(t, os.Truncate(h.NoteFile(dir), 0))
+			for range 2 {
+				h.EditStatus(func(s *offsite.Status) { s.Retention = offsite.Task{} })
+				h.backUp()
+			}
+			if got := len(h.Runs()); got != 2 {
+				t.Errorf("got %d backups, want the latest, and the last one with the file's content", got)
+			}
+		})
+	}
+}
+
 // An application initializes a new directory in the place of one that is lost.
 func TestRetentionKeepsTheBackupOfALostDirectory(t *testing.T) {
 	h := newHost(t)

@@ -237,6 +237,9 @@ func (i *Inventory) HasFiles() bool {
 	return slices.ContainsFunc(i.records, func(r *record) bool { return !r.isDir() })
 }
 
+// HasContent reports whether the tree has a regular file that is not empty.
+func (i *Inventory) HasContent() bool { return slices.ContainsFunc(i.records, (*record).hasContent) }
+
 // hasChanged estimates whether a file has content that it did not have, settled, at an earlier scan that began
 // at since. It overlooks the files of a directory that was renamed, which have retained their stamps.
 func (i *Inventory) hasChanged(r *record, since time.Time) bool {

@@ -47,7 +47,7 @@ type Upload struct {
 	// Parent is an earlier snapshot. A file is not read if Parent has it with the same path, size, inode
 	// number, mtime and ctime. Without a Parent, all files are read.
 	Parent string
-	// Empty indicates that the volume has no files.
+	// Empty indicates that the volume has no files, or is an empty file.
 	Empty bool
 
 	// Mount is a mount of the files that is attached nowhere. It is nil for a raw device. A pod may replace

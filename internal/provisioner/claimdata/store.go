@@ -231,7 +231,9 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 	}
 
 	u.progress.Step(m.Claim + ": uploading its changes")
-	final := Upload{Volume: m.Volume, Pass: Final, Parent: j.baseline.Snapshot, Empty: !j.capture.HasFiles()}
+	// The kubelet creates an empty file in the place of a lost one.
+	isEmpty := !j.capture.HasFiles() || (m.Kind == File && !j.capture.HasContent())
+	final := Upload{Volume: m.Volume, Pass: Final, Parent: j.baseline.Snapshot, Empty: isEmpty}
 	next := baseline{Scanned: j.capture.Started, Digest: j.capture.Digest()}
 	if u.errView == nil {
 		next.Snapshot, err = u.uploadView(ctx, m, j.capture, final)
