@@ -53,49 +53,80 @@ func (c *Controller) PrepareDown(ctx context.Context) (record func(context.Conte
 // stopped. Without the API, it finds neither the data in claims nor the workloads of charts. It returns the
 // applications that have those. The pods with claims still wait for the check of a pending edit.
 func RecordDown(ctx context.Context, stateDir string, parser *manifest.Parser) (incomplete []string, _ error) {
-	store := &revision.Store{Path: filepath.Join(stateDir, storeFile)}
-	records, err := store.Load(parser)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-
-	stop, hasData := datacheck.StopWithoutAPI(), false
-	for _, name := range slices.Sorted(maps.Keys(records)) {
-		a := newApplication(name, records[name])
-		if a.Incomplete {
-			return nil, errLocked // a save would drop the Secrets that cannot be decrypted
-		}
-		if !a.RemovedAt.IsZero() || a.run == stopped {
-			continue
-		}
-		a.objects = a.Active.Documents
+	stop := datacheck.StopWithoutAPI()
+	err := recordWhileDown(stateDir, parser, func(a *application) {
 		a.noteDown(ctx, stop)
 		for _, key := range without(a.runningWorkloads(), a.DownWorkloads...) {
 			if d, _ := rollout.Find(a.objects, key); len(rollout.ClaimsOf([]manifest.Document{d})) > 0 {
 				a.DownWorkloads = append(a.DownWorkloads, key)
 			}
 		}
-		hasData = hasData || len(a.DownWorkloads) > 0
 		if len(a.Active.Charts) > 0 || len(rollout.ClaimsOf(a.objects)) > 0 {
-			incomplete = append(incomplete, name)
+			incomplete = append(incomplete, a.name)
 		}
+	})
+	return incomplete, err
+}
+
+// RecordGone records that some host directories had data when a node was backed up, as "holdfast down" would have. The
+// restored applications that write them then wait for their data. No Controller may run.
+func RecordGone(stateDir string, parser *manifest.Parser, dirs []string) error {
+	return recordWhileDown(stateDir, parser, func(a *application) {
+		for _, key := range a.runningWorkloads() {
+			d, _ := rollout.Find(a.objects, key)
+			found := datastate.Found{}
+			for _, m := range rollout.MountsOf(d) {
+				if dir, isOnHost := m.Location.HostPath(); isOnHost && m.WritesData() && slices.Contains(dirs, dir) {
+					found[m.Location] = 0
+				}
+			}
+			a.noteData(key, found)
+		}
+	})
+}
+
+// recordWhileDown calls note for each saved application that is not stopped, and saves the records if one has data.
+func recordWhileDown(stateDir string, parser *manifest.Parser, note func(*application)) error {
+	store := &revision.Store{Path: filepath.Join(stateDir, storeFile)}
+	records, err := store.Load(parser)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+
+	hasData := false
+	for _, name := range slices.Sorted(maps.Keys(records)) {
+		a := newApplication(name, records[name])
+		if a.Incomplete {
+			return errLocked // a save would drop the Secrets that cannot be decrypted
+		}
+		if !a.RemovedAt.IsZero() || a.run == stopped {
+			continue
+		}
+		a.objects = a.Active.Documents
+		note(a)
+		hasData = hasData || len(a.DownWorkloads) > 0
 	}
 	if !hasData {
-		return incomplete, nil
+		return nil
 	}
-	return incomplete, store.Save(records)
+	return store.Save(records)
 }
 
 // noteDown records the data of the workloads that are not stopped.
 func (a *application) noteDown(ctx context.Context, stop datacheck.Stop) {
 	for _, key := range a.runningWorkloads() {
 		d, _ := rollout.Find(a.objects, key)
-		if found := stop.DataOf(ctx, d); len(found) > 0 {
-			a.NoteStop(found, datacheck.BootID())
-			a.DownWorkloads = append(without(a.DownWorkloads, key), key)
-		}
+		a.noteData(key, stop.DataOf(ctx, d))
+	}
+}
+
+// noteData makes the pods of a workload wait for the check of its data, if it has any.
+func (a *application) noteData(key manifest.Key, found datastate.Found) {
+	if len(found) > 0 {
+		a.NoteStop(found, datacheck.BootID())
+		a.DownWorkloads = append(without(a.DownWorkloads, key), key)
 	}
 }
 

@@ -209,6 +209,27 @@ func TestDownWithoutTheAgent(t *testing.T) {
 	})
 }
 
+func TestRestoredApplicationAwaitsAMovedDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startHoldNode(t)
+		n.stopAgent()
+		testkit.Must(t, os.Rename(n.dir+"/data", n.dir+"/new"))
+		testkit.Must(t, RecordGone(n.dir, n.cfg.Parser, []string{n.dir + "/data"}))
+		n.startAgent(n.cfg)
+		n.write(n.workload("db"))
+		time.Sleep(2 * downTimeout)
+		if !n.holdsPods() {
+			t.Error("the pod may start without its directory")
+		}
+
+		testkit.Must(t, os.Rename(n.dir+"/new", n.dir+"/data"))
+		time.Sleep(2 * searchInterval)
+		if n.holdsPods() {
+			t.Error("the pod is still held although its directory is back")
+		}
+	})
+}
+
 func TestDownWithoutTheAgentHoldsAPodWithAClaim(t *testing.T) {
 	for name, isMoved := range map[string]bool{"nothing changes": false, "a move to a directory": true} {
 		t.Run(name, func(t *testing.T) {

@@ -435,6 +435,7 @@ func (f filling) plan(ctx context.Context, a nodeaccess.Access, session *claimda
 	}
 
 	options := claimdata.PlanOptions{RetainOld: f.retainOld, IgnoreOwnPods: f.ignoreOwnPods, Unchanged: f.Exclude, Application: f.Application}
+	options.ManifestDir = a.Settings.ManifestDir
 	if f.Overwrite {
 		options.Conflict = claimdata.Overwrite
 	}

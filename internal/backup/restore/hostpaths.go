@@ -117,6 +117,18 @@ func (r *restoration) partOf(v *claimdata.Volume) archive.Part {
 	return archive.Part{Name: v.Claim, Volume: v}
 }
 
+// goneDirectories returns [Restored.GoneDirectories].
+func (r *restoration) goneDirectories(plan *claimdata.Plan) []string {
+	if !r.isSameNode {
+		return nil
+	}
+	var dirs []string
+	for _, dir := range r.backup.Directories {
+		dirs = append(dirs, string(dir.Name))
+	}
+	return r.stillMissing(dirs, plan)
+}
+
 // createDirectories gives a new host the directories that pods write and that are still missing, because the backup
 // does not have their data. A pod's start would create them for root, and a pod of another user could not write them.
 func (r *restoration) createDirectories(ctx context.Context, session *claimdata.Session) {

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/test/harness/backuphost"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
@@ -277,4 +278,23 @@ func TestRestoreErasesForSpaceOnlyOnRequest(t *testing.T) {
 	h.WantNote(present, dir)
 	testkit.Must(t, h.restoreClaims(t.Context(), ClaimConfig{Overwrite: true, Confirm: accept}, dir))
 	h.WantNote(saved, dir)
+}
+
+// A file server mounts the parent of the manifest directory.
+func TestVolumeAroundTheManifestsLeavesThem(t *testing.T) {
+	h := newHost(t)
+	shared := h.AddHostDirectory("srv", saved)
+	manifests := shared + "/manifests"
+	h.WriteNote(saved, manifests)
+	h.Configure(func(cfg *nodeconfig.Config) { cfg.ManifestDir = manifests })
+	h.backUpToFile()
+
+	h.WriteNote(present, shared, manifests, manifests+"/shop")
+	testkit.Must(t, h.overwrite(shared))
+	h.WantNote(saved, shared)
+	h.WantNote(present, manifests, manifests+"/shop")
+	h.steps.Want(manifests + " is the node's manifest directory, and is left unchanged")
+
+	h.mustUndo()
+	h.WantNote(present, shared, manifests, manifests+"/shop")
 }

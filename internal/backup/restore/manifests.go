@@ -191,9 +191,9 @@ func (r *restoration) redirectVolumes(gate *claimdata.Gate) {
 	}
 }
 
-// missingMounts returns those of the paths that pods mount read-only which the host will not have after the restore.
-func (r *restoration) missingMounts(readOnly []string, plan *claimdata.Plan) []string {
-	return slices.DeleteFunc(slices.Clone(readOnly), func(path string) bool {
+// stillMissing returns those of some paths that the host will not have after the restore.
+func (r *restoration) stillMissing(paths []string, plan *claimdata.Plan) []string {
+	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 		return exists(path) || slices.ContainsFunc(r.places.All(r.throughLinks(path)), func(place string) bool {
 			isEdited := slices.ContainsFunc(r.manifests.Edits, func(e inplace.Edit) bool { return fspath.Within(string(e.Path), place) })
 			return exists(place) || isEdited || plan.Affects(place, "")

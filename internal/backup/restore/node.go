@@ -94,6 +94,9 @@ type Restored struct {
 	MissingFiles []prerequisite.Item
 	// MissingMounts are what pods mount read-only, and this host lacks after the restore.
 	MissingMounts []string
+	// GoneDirectories are those that pods wrote at the time of the backup, and that the same node no longer has after the
+	// restore. The pods would create them again, and start without their data.
+	GoneDirectories []string
 	// Substitutions are the settings that name files of the restore's command line.
 	Substitutions []Substitution
 	// Accounts are the names of the backup's accounts whose revocation this host does not know of.
@@ -233,7 +236,8 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.done.MissingMounts = r.missingMounts(sets.List(sets.New(store.ReadOnly...).Delete(writtenThen...)), plan)
+	r.done.MissingMounts = r.stillMissing(sets.List(sets.New(store.ReadOnly...).Delete(writtenThen...)), plan)
+	r.done.GoneDirectories = r.goneDirectories(plan)
 	if err := r.Confirm.ask(ctx, plan); err != nil {
 		return err
 	}

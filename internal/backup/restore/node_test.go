@@ -249,6 +249,25 @@ func TestRestoreNamesMissingReadOnlyMounts(t *testing.T) {
 	}
 }
 
+func TestRestoreNamesDirectoriesThatAreGone(t *testing.T) {
+	n := backuptest.NewNode(t, nodeconfig.Config{})
+	moved, kept := n.ManifestDir()+"/moved", n.ManifestDir()+"/kept"
+	for _, dir := range []string{moved, kept} {
+		testkit.WriteFile(t, dir+"/table", "")
+		n.Put("deployments/web/"+filepath.Base(dir), `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"namespace": "web", "name": "`+filepath.Base(dir)+`"},
+			"spec": {"template": {"spec": {"containers": [{"volumeMounts": [{"name": "v"}]}],
+			"volumes": [{"name": "v", "hostPath": {"path": "`+dir+`", "type": "DirectoryOrCreate"}}]}}}}`)
+	}
+	source := snapshotOf(n)
+	testkit.Must(t, os.Rename(moved, moved+"-away"))
+
+	for _, dryRun := range []bool{true, false} {
+		if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: dryRun}).GoneDirectories; !slices.Equal(got, []string{moved}) {
+			t.Errorf("dry run %t: got %v, want only %s", dryRun, got, moved)
+		}
+	}
+}
+
 func TestManifestsReturnToTheirPlaceOnANewHost(t *testing.T) {
 	lost := filepath.Join(t.TempDir(), "stacks")
 	want := map[string]string{"site/app.yaml": "monday", "site/html/index.html": "page"}

@@ -3,6 +3,7 @@ package restore
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/lib/brief"
@@ -24,8 +25,8 @@ func noteSplitTrees(index archive.Index, plan *claimdata.Plan) {
 		})
 		if first >= 0 && len(left) > 0 {
 			c := plan.Changes[first]
-			c.Notes = append(c.Notes, fmt.Sprintf("its hard links to files in %s return as copies; they stay links only if all of %s is restored in one command",
-				brief.List(left, ", "), outer.Claim))
+			c.Notes = append(c.Notes, fmt.Sprintf("its hard links to files in %s return as copies; they stay links only if one command restores each of %s",
+				brief.List(left, ", "), strings.Join(members, ", ")))
 		}
 	}
 }

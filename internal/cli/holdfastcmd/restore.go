@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/apps"
+	"github.com/holdfast-dev/holdfast/internal/apps/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
 	"github.com/holdfast-dev/holdfast/internal/backup/coverage"
 	"github.com/holdfast-dev/holdfast/internal/backup/restore"
@@ -324,6 +326,22 @@ func (f *restoreFlags) dryRunEnd() string {
 	return end
 }
 
+// awaitGoneData keeps the restored applications from starting on directories that have been moved since the backup.
+func (f *restoreFlags) awaitGoneData(out *meter, done restore.Restored) {
+	if len(done.GoneDirectories) == 0 {
+		return
+	}
+	out.Step(fmt.Sprintf("Not restored: %s, which pods wrote, and which this host no longer has. Their applications wait until you move the data back or correct their files.",
+		brief.List(done.GoneDirectories, ", ")))
+	if f.dryRun {
+		return
+	}
+	in := &instance.Instance{Root: done.Root}
+	if err := apps.RecordGone(in.Path("state"), apikinds.NewParser(), done.GoneDirectories); err != nil {
+		out.Step("Warning: cannot make them wait, so do that before you start the node: " + err.Error())
+	}
+}
+
 func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -359,12 +377,14 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, path := range done.MissingMounts {
 		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: put your copy there before you start the node", path))
 	}
+	f.awaitGoneData(out, done)
 	if len(done.RemovedManifests) > 0 {
 		out.Step("Not in the backup: these manifests, which the restore sets aside: " + brief.List(done.RemovedManifests, ", "))
 	}
 	if len(done.LeftManifests) > 0 {
 		out.Step(fmt.Sprintf("Not restored: these differ from the backup, and are left unchanged in %s: %s", done.Start.ManifestDir, brief.List(done.LeftManifests, ", ")))
-		out.Step("  Only --overwrite replaces files that are no manifests. It skips symlinks, the volumes of pods, and each directory with a file that the backup does not have.")
+		out.Step("  Only --overwrite replaces files that are no manifests. It skips symlinks, the volumes of pods, each directory with a file that the backup does not have, " +
+			"and a file such as app.db if the backup does not have the app.db-wal next to it.")
 	}
 	if len(done.Accounts) > 0 {
 		out.Step("These accounts have access to the restored node: " + strings.Join(done.Accounts, ", ") +

@@ -129,8 +129,9 @@ type Plan struct {
 
 	session  *Session
 	conflict Conflict
-	// unchanged and application are as in PlanOptions.
+	// unchanged, manifestDir and application are as in PlanOptions.
 	unchanged   []string
+	manifestDir string
 	application string
 	// podsWillStop indicates that the node is running now, and that the caller stops it before it
 	// applies the plan.
@@ -151,6 +152,8 @@ type PlanOptions struct {
 	RetainOld bool
 	// Unchanged names claims and host directories that get no data, even if they are empty and inside a target.
 	Unchanged []string
+	// ManifestDir, if not "", is left unchanged if it is inside a target. Its files define other applications too.
+	ManifestDir string
 	// Application is set for the restore of one application, whose undo then finds it.
 	Application string
 }
@@ -158,7 +161,7 @@ type PlanOptions struct {
 // Plan checks that all targets can get their data, in that order, and changes no data. The error is a
 // *RefusedError or a *HasDataError.
 func (s *Session) Plan(ctx context.Context, targets []Target, options PlanOptions) (*Plan, error) {
-	p := &Plan{session: s, conflict: options.Conflict, unchanged: options.Unchanged, application: options.Application}
+	p := &Plan{session: s, conflict: options.Conflict, unchanged: options.Unchanged, manifestDir: options.ManifestDir, application: options.Application}
 	p.podsWillStop = options.IgnoreOwnPods && s.agent != nil
 	var entries []poolEntry
 	if slices.ContainsFunc(targets, func(t Target) bool { return t.Volume.fromBackup() }) {
@@ -410,6 +413,9 @@ func (p *Plan) findEnclaves(c *Change) error {
 	}
 
 	enclaves := slices.Concat(s.enclaves(c.at.path, s.backups), mounts, c.foreignEnclaves())
+	if relative, inside := fspath.Rel(s.mounts().Resolve(p.manifestDir), c.at.path); p.manifestDir != "" && inside && relative != "." {
+		enclaves = append(enclaves, enclave{path: relative, description: "the node's manifest directory"})
+	}
 	if !c.damaged {
 		enclaves = append(enclaves, excludedIn(c.at.path, c.Excluded)...)
 	}
