@@ -155,6 +155,7 @@ func (c *Controller) rescueImageData(a *application, all []datacheck.ImageData, 
 		}
 		before, rescued := a.ImageData, data
 		rescued.Dir = filepath.Join(parent, a.name+"-"+rand.Text()[:8])
+		rescued.IsSmall = false
 		a.ImageData = append(slices.Clip(before), rescued)
 
 		err := os.MkdirAll(parent, 0o700)

@@ -23,8 +23,13 @@ const notableData = 64 << 10
 
 // isData reports whether the files in a VOLUME of an image, at which no volume is mounted, are the owner's data.
 func isData(pod *v1.Pod, volume ephemeral.DeclaredVolume) bool {
+	return mayBeData(pod, volume) && volume.Bytes >= notableData
+}
+
+// mayBeData is isData for files of any size.
+func mayBeData(pod *v1.Pod, volume ephemeral.DeclaredVolume) bool {
 	isScratch := slices.ContainsFunc(strings.Split(volume.ContainerPath, "/"), isScratchName)
-	return volume.Written && volume.Inodes > 1 && volume.Bytes >= notableData && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && !isScratch
+	return volume.Written && volume.Inodes > 1 && pod.Spec.RestartPolicy == v1.RestartPolicyAlways && !isScratch
 }
 
 // isScratchName reports whether a directory has a usual name for temporary files, logs or caches. A name such as
@@ -64,7 +69,7 @@ func declaredVolumeProblem(workload health.Object, volume ephemeral.DeclaredVolu
 	}
 }
 
-// imageData measures the VOLUMEs of a pod's containers, and returns those with data. It does not set the workload.
+// imageData measures the VOLUMEs of a pod's containers, and returns those that may have data. It does not set the workload.
 func (s *sources) imageData(ctx context.Context, pod *v1.Pod) (data []datacheck.ImageData) {
 	if pod.Spec.NodeName == "" || pod.Status.Phase != v1.PodRunning {
 		return nil
@@ -72,8 +77,8 @@ func (s *sources) imageData(ctx context.Context, pod *v1.Pod) (data []datacheck.
 	s.kubelet.MeasureFiles(ctx, pod)
 	for _, volume := range s.kubelet.DeclaredVolumes(pod.UID) {
 		// A move takes the directory away, and the measurement of a large one is not repeated immediately.
-		if _, err := os.Lstat(volume.HostPath); err == nil && isData(pod, volume) {
-			data = append(data, datacheck.ImageData{Container: volume.Container, Path: volume.ContainerPath, Dir: volume.HostPath})
+		if _, err := os.Lstat(volume.HostPath); err == nil && mayBeData(pod, volume) {
+			data = append(data, datacheck.ImageData{Container: volume.Container, Path: volume.ContainerPath, Dir: volume.HostPath, IsSmall: !isData(pod, volume)})
 		}
 	}
 	return data

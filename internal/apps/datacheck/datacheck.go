@@ -104,6 +104,9 @@ type ImageData struct {
 	// Path is the VOLUME, and Dir is its directory on the host.
 	Path string `json:"path"`
 	Dir  string `json:"dir"`
+	// IsSmall is set if the files may be no more than a PID file. They then count only for an edit that mounts a lasting
+	// volume in their place, since that says that the path has data.
+	IsSmall bool `json:"-"`
 }
 
 // NamesOf returns the names under which the node may have the image that a container will run. A tag may name

@@ -32,6 +32,9 @@ func (s *volumeView) problemOf(ctx context.Context, e change, losses []finding, 
 		stopAll = "; or, if the copy is complete, stop all applications that write the data, and then start them"
 	}
 	remedy := found.editRemedy() + found.Move.remedy(e.Application) + stopAll + "; " + WithoutDataRemedy(e.Application)
+	if slices.ContainsFunc(losses, func(f finding) bool { return f.inImage }) {
+		remedy += ", which erases the files in the VOLUME"
+	}
 	isErased := func(f finding) bool { return f.inImage && f.target() == "" }
 	lacksDisk := func(f finding) bool { return f.old.isEmpty() && s.missingDisk(f.source()) != nil }
 	switch {
@@ -130,6 +133,9 @@ func (p MovePlan) remedy(application string) shellword.Remedy {
 	switch {
 	case errors.Is(p.Err, errNoCopy):
 		return ""
+	case errors.Is(p.Err, errMustStay):
+		return shellword.Remedyf("; %s: to join both, run %q, merge the files that differ by hand, and then start without the old data",
+			p.Err.Error(), shellword.Command("holdfast stop", application))
 	case needsOverwrite:
 		return shellword.Remedyf("; or, to move the data, %srun %q, which puts the present files of %s into the trash, such as %q",
 			first, MoveCommand(application).Flag("--overwrite"), overwrite.target, shorten(overwrite.names[0]))

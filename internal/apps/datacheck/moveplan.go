@@ -36,6 +36,9 @@ type MovePlan struct {
 // errNoCopy is matched by a [MovePlan.Err] that no copy by hand would solve either.
 var errNoCopy = errors.New("correct the edit")
 
+// errMustStay is matched by a [MovePlan.Err] for a new place with data of its own, which any copy could overwrite.
+var errMustStay = errors.New("they must stay")
+
 // A foreignError says that a new place has files which only --overwrite replaces.
 type foreignError struct {
 	source, target poddata.Location
@@ -74,7 +77,7 @@ func (s *volumeView) planMoves(ctx context.Context, e change, findings []finding
 		switch {
 		case f.next.isEmpty():
 		case len(f.foreign) > 0 && s.isInUse(e, m.To, m.From):
-			p.Err = cmp.Or(p.Err, fmt.Errorf("a workload uses the files in %s, so they must stay", m.To))
+			p.Err = cmp.Or(p.Err, fmt.Errorf("a workload uses the files in %s, so %w", m.To, errMustStay))
 		case len(f.foreign) > 0 && !e.Overwrite:
 			errForeign = &foreignError{source: m.From, target: m.To, names: f.foreign}
 		}

@@ -136,6 +136,23 @@ func TestMoveKeepsTheFilesOfAnotherWorkload(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "so they must stay") {
 		t.Errorf("got %v, want the move rejected", err)
 	}
+	if got := string(n.check(History{}, runs("app", "app", "/data=host:new")).Problems[0].Hint); !strings.Contains(got, "merge") || strings.Contains(got, "copy all") {
+		t.Errorf("got the remedy %q, want no copy over the other workload's files", got)
+	}
+}
+
+func TestFewFilesInAVolumeOfTheImage(t *testing.T) {
+	before := runs("app", "app")
+	for mount, isHeld := range map[string]bool{"/data=host:new": true, "/data=emptyDir": false, "/other=host:new": false} {
+		n := newDataNode(t, before)
+		n.shell("mkdir image; touch image/dump")
+		pod, _ := n.parse(before)[0].Pod()
+		data := ImageData{Workload: n.parse(before)[0].Key, Container: pod.Spec.Containers[0].Name, Path: "/data", Dir: n.host + "/image", IsSmall: true}
+		got := n.check(History{ImageData: []ImageData{data}}, runs("app", "app", mount)).Problems
+		if (len(got) > 0) != isHeld || isHeld && !strings.Contains(string(got[0].Hint), "--move-data") {
+			t.Errorf("%s: got %v, want held %t", mount, got, isHeld)
+		}
+	}
 }
 
 func TestRemedyForAVolumeWithAnotherMount(t *testing.T) {

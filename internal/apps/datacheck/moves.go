@@ -152,6 +152,9 @@ func (e change) moves() []move {
 			if isOwn {
 				m.successors = c.successorsAmong(after, addedTo(before, after))
 			}
+			if data.IsSmall && !slices.ContainsFunc(m.successors, func(to container) bool { return to.mountAt(data.Path).WritesData() }) {
+				continue
+			}
 			m.from.mounts = append(slices.Clip(c.mounts), poddata.Mount{Container: &v1.Container{}, Path: data.Path, Location: poddata.HostPath(data.Dir), Writable: true})
 			moves = append(moves, m)
 		}

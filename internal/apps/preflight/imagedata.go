@@ -17,7 +17,7 @@ func (c *Checker) CheckStop(ctx context.Context, application string, objects []m
 		return err
 	}
 	r := &run{Checker: c, Request: Request{Edit: rollout.Edit{Before: objects}}, snapshot: s}
-	if data := r.imageData(ctx); len(data) > 0 {
+	if data := slices.DeleteFunc(r.imageData(ctx), func(d datacheck.ImageData) bool { return d.IsSmall }); len(data) > 0 {
 		return fmt.Errorf("%s: container %s would lose its files in %s, which are in a VOLUME of its image; %s",
 			data[0].Workload, data[0].Container, data[0].Path, datacheck.ImageDataRemedy(application, data[0].Path))
 	}

@@ -111,7 +111,7 @@ are ready. Starting a workload does not end the pause of "holdfast pause".
 A workload does not start if its data has been moved away since the stop. An edit
 that gives a program another volume is held until that volume has all files of the
 old one, which this command compares. To give the data up, add --without-data. It
-applies to the present files only, and deletes nothing.
+applies to the present files only, and deletes no claim and no host directory.
 
 With --move-data, the command checks the edit and the free space, stops the
 application and the others that write the same data, copies each volume that the
