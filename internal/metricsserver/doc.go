@@ -12,9 +12,9 @@
 //	API server ─► apiwatch ─► inventory ───────────────┐
 //	                            │ nodes                ▼
 //	kubelets ─► nodeclient ─► scrape ─► store ──────► api ─► serving ─► clients
-//	                                      ▲                     │
-//	                                      ▼                     ▼
-//	                 other servers ◄─► replicas            serving/auth
+//	                                                            │
+//	                                                            ▼
+//	                                                       serving/auth
 //
 // Open package scrape first: it decides when each node is scraped. Package store then turns samples
 // into usage, and package api joins that usage with the inventory of pods and nodes to serve a
@@ -26,8 +26,8 @@
 //
 // # Goroutines
 //
-// [Pipeline.Run] runs one goroutine each for the event recorder, the pod watch, the node watch, the
-// scraper and, with sharding, the replica set. The scraper starts once the nodes are listed.
+// [Pipeline.Run] runs one goroutine each for the event recorder, the pod watch, the node watch and
+// the scraper. The scraper starts once the nodes are listed.
 // [Server.Run] adds one each for the watch of the authentication ConfigMap, readiness and the HTTPS server.
 // Both stop their components in reverse order when the context is done, and wait for them.
 package metricsserver

@@ -21,7 +21,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
@@ -65,8 +64,6 @@ type PipelineConfig struct {
 	HistoryDir, HistoryNode string
 	// HistorySpoolDir holds the history that is yet to be written to HistoryDir. It should be in memory.
 	HistorySpoolDir string
-	// Peers shards the nodes among replicas if it names a Lease. Default: this replica scrapes all.
-	Peers replicas.Settings
 	// Registry and Log are required.
 	Registry *prometheus.Registry
 	Log      *slog.Logger
@@ -88,7 +85,6 @@ type Pipeline struct {
 	pods              *podWatch
 	nodes             *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper           *scrape.Scraper
-	peers             *replicas.Set // nil without sharding
 	events            *scrape.EventRecorder
 }
 
@@ -133,22 +129,11 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		}
 	}
 	p.store = store.New(storeConfig)
-	var owns func(node string) bool
-	if cfg.Peers.Lease.Name != "" {
-		p.peers, err = replicas.New(replicas.Config{
-			Settings: cfg.Peers, API: cluster, Store: p.store, Resolution: cfg.Resolution,
-			Changed: func() { p.scraper.Rebalance() }, Registerer: cfg.Registry, Log: cfg.Log,
-		})
-		if err != nil {
-			return nil, err
-		}
-		owns = p.peers.Owns
-	}
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
 		Readers: p.readers, AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
 		MayHaveClaims: func(node string) bool { return !p.pods.hasActivePods() || pods.AnyClaim(node) },
-		Owns:          owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
+		Event:         p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
 	stream := !cfg.OnDemand // A single node's API is in this process, so compression would save nothing.
@@ -180,9 +165,6 @@ func (p *Pipeline) Run(ctx context.Context) error {
 	components.Add("scraper", p.scraper.Run)
 	if p.persistentHistory != nil {
 		components.Add("last sample", p.sampleAtStop)
-	}
-	if p.peers != nil {
-		components.Add("replicas", p.peers.Run)
 	}
 	return components.Run(ctx)
 }

@@ -71,7 +71,6 @@ func TestReadiness(t *testing.T) {
 		"it has usage":                      {success: s, usage: 8 * s, api: unexpected, want: 8 * s},
 		"its scrapes yield no usage":        {success: s, api: unexpected, want: 21 * s},
 		"another replica serves":            {api: always(http.StatusOK), want: never},
-		"only another replica gives usage":  {usage: s, api: always(http.StatusOK), want: never},
 		"it is the only replica":            {api: always(http.StatusServiceUnavailable), want: 20 * s},
 		"there is no APIService":            {api: always(http.StatusNotFound), want: 20 * s},
 		"discovery is forbidden":            {api: always(http.StatusForbidden), want: 20 * s},

@@ -27,11 +27,8 @@ kubeletPinClaim: ""
 history:
   enabled: false
 
-# Several replicas divide the nodes among them and exchange their samples.
+# Each replica scrapes every node.
 replicas: 1
-# Holdfast only. The port on which replicas reach each other, or the next one if
-# this is containerPort.
-peerPort: 10251
 containerPort: 10250
 # For clusters whose API server cannot reach pod addresses.
 hostNetwork:

@@ -1,16 +1,14 @@
-# Two metrics servers on different nodes, which divide the scraping between them.
+# Two metrics servers on different nodes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../metrics-server
-  - peers.yaml
+  - pdb.yaml
 patches:
   - target: {kind: Deployment, name: metrics-server}
     patch: |
       - {op: add, path: /spec/replicas, value: 2}
       - {op: add, path: /spec/strategy/rollingUpdate/maxUnavailable, value: 1}
-      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --peer-lease=kube-system/metrics-server}
-      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: peers, containerPort: 10251}}
       - op: add
         path: /spec/template/spec/affinity
         value:

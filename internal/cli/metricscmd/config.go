@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/validation"
 	cliflag "k8s.io/component-base/cli/flag"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
@@ -48,7 +46,6 @@ func (f *flags) config() (metricsserver.Config, error) {
 	p.addIf(f.logFormat != "text" && f.logFormat != "json", "--logging-format %q is unknown: use text or json", f.logFormat)
 	f.completeCollection(&p)
 	f.completeKubelets(&p)
-	f.completePeers(&p)
 	f.completeServing(&p)
 	f.checkAccess(&p)
 	return f.cfg, errors.Join(p...)
@@ -93,24 +90,6 @@ func (f *flags) completeKubelets(p *problems) {
 	for _, t := range f.addressTypes {
 		k.AddressTypes = append(k.AddressTypes, corev1.NodeAddressType(t))
 	}
-}
-
-func (f *flags) completePeers(p *problems) {
-	peers := &f.cfg.Peers
-	if f.peerLease == "" {
-		p.addIf(peers.Host != "", "--peer-address has no effect without --peer-lease: give both or neither")
-		return
-	}
-	peers.Lease.Namespace, peers.Lease.Name, _ = strings.Cut(f.peerLease, "/")
-	p.addIf(len(validation.IsDNS1123Label(peers.Lease.Namespace))+len(validation.IsDNS1123Subdomain(peers.Lease.Name)) > 0,
-		"--peer-lease %q must be NAMESPACE/NAME, such as kube-system/metrics-server", f.peerLease)
-	ip := net.ParseIP(peers.Host)
-	p.addIf(peers.Host != "" && (ip == nil || ip.IsUnspecified()), "--peer-address %q must be an IP address that other replicas can reach, such as the pod's", peers.Host)
-	p.addIf(peers.Port < 0 || peers.Port > math.MaxUint16, "--peer-port %d must be between 0 and 65535", peers.Port)
-	p.addIf(peers.Port != 0 && peers.Port == f.securePort, "--peer-port %d is also --secure-port: change one", peers.Port)
-	var err error
-	peers.Name, err = os.Hostname()
-	p.addError("this replica's name", err)
 }
 
 func (f *flags) completeServing(p *problems) {

@@ -19,8 +19,6 @@ type flags struct {
 	nodeSelector, nodeFieldSelector string
 	addressTypes                    []string
 
-	peerLease string
-
 	bindAddress   net.IP
 	securePort    int
 	tlsMinVersion string
@@ -40,7 +38,6 @@ func (f *flags) addTo(fs *pflag.FlagSet) {
 	fs.Uint32VarP(&f.verbosity, "v", "v", 0, "log verbosity; 4 or more adds debug messages")
 	f.addCollection(fs)
 	f.addKubelets(fs)
-	f.addPeers(fs)
 	f.addServing(fs)
 	f.addAccess(fs)
 	addInert(fs)
@@ -75,12 +72,6 @@ func (f *flags) addKubelets(fs *pflag.FlagSet) {
 	fs.Int64Var(&k.MaxBodyBytes, "kubelet-max-response-bytes", 16<<20, "size limit of a kubelet's response, after decompression")
 	fs.BoolVar(&k.Gzip, "kubelet-compression", true, "request gzip from kubelets that respond with text: a tenth of the traffic, for more CPU at both ends")
 	fs.StringVar(&k.LocalNode, "kubelet-local-node", "", "name of a node that is also tried on loopback, for a server on its host's network")
-}
-
-func (f *flags) addPeers(fs *pflag.FlagSet) {
-	fs.StringVar(&f.peerLease, "peer-lease", "", "NAMESPACE/NAME of a Lease by which replicas find each other to share the scraping (default each scrapes all nodes)")
-	fs.StringVar(&f.cfg.Peers.Host, "peer-address", "", "IP address at which other replicas reach this one (default the one that reaches the API server)")
-	fs.IntVar(&f.cfg.Peers.Port, "peer-port", 10251, "port for other replicas; 0 means any free port")
 }
 
 func (f *flags) addServing(fs *pflag.FlagSet) {

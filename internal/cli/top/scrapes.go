@@ -26,7 +26,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 
 	headers := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
 	if format == cli.Wide {
-		headers = append(headers, "failures", "trust", "replica", "url")
+		headers = append(headers, "failures", "trust", "url")
 	}
 	grid := cli.NewGrid(w, headers...)
 	for i := range nodes {
@@ -38,7 +38,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 		reason := cmp.Or(n.Failure, n.Warning, &v1alpha1.Failure{}).Reason
 		row := []any{n.Name, string(n.State), cli.Age(n.LastScrape, now), took, n.Points, cli.Age(n.LastSuccess, now), string(reason)}
 		if format == cli.Wide {
-			row = append(row, n.Failures, string(n.Trust), n.Replica, n.URL)
+			row = append(row, n.Failures, string(n.Trust), n.URL)
 		}
 		grid.Row(row...)
 	}

@@ -18,7 +18,7 @@ const (
 )
 
 // AwaitStorage creates demand for the storage usage and details of the nodes in a scope; see
-// [store.Store.Demand]. If there was none, it waits until this replica or another has collected them.
+// [store.Store.Demand]. If there was none, it waits until they have been collected.
 func (s *Scraper) AwaitStorage(ctx context.Context, scope store.Scope) {
 	s.cfg.Store.Demand(scope)
 	ctx, cancel := context.WithDeadline(ctx, s.cfg.Store.DemandedSince(scope).Add(storageWait))

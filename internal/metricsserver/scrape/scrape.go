@@ -3,7 +3,7 @@
 // There are no rounds. Each node has its own phase in the period, derived from a hash of its name,
 // and each scrape publishes its result independently, so a hung kubelet delays no other node.
 //
-// Scraper.Run is the scheduler, woken by a timer, a reader, Set, Remove and Rebalance. It starts one
+// Scraper.Run is the scheduler, woken by a timer, a reader, Set and Remove. It starts one
 // goroutine per visit, at most one per node, which alone uses that node's connection. It waits for
 // them when its context is done. EventRecorder.Run sends events and starts no goroutines. A
 // Scraper's methods are safe for concurrent use.
@@ -63,8 +63,6 @@ type Config struct {
 	AlwaysDemand bool
 	// Timeout limits one request.
 	Timeout time.Duration
-	// Owns reports whether this replica is responsible for a node; nil means all nodes.
-	Owns func(node string) bool
 	// HasPods reports whether any pod is running on a node; nil means that none is.
 	HasPods func(node string) bool
 	// MayHaveClaims reports whether a pod on a node may use a claim; nil means that this is not known.
@@ -104,9 +102,6 @@ type node struct {
 
 // New returns a Scraper without nodes, and registers its metrics.
 func New(cfg Config) *Scraper {
-	if cfg.Owns == nil {
-		cfg.Owns = func(string) bool { return true }
-	}
 	if cfg.HasPods == nil {
 		cfg.HasPods = func(string) bool { return false }
 	}
@@ -159,24 +154,7 @@ func (s *Scraper) Remove(name string) {
 	}
 }
 
-// Rebalance must be called when the results of Config.Owns have changed. Newly owned nodes that
-// have missed their slot are scraped without waiting for the next one.
-func (s *Scraper) Rebalance() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for name, n := range s.nodes {
-		if n.carried.delegated && s.cfg.Owns(name) && s.missedSlot(name) {
-			s.dueByLocked(n, s.scheduleLocked().first(name, time.Now()))
-		}
-	}
-}
-
 func (s *Scraper) scheduleLocked() schedule { return schedule{s.cfg.Resolution, len(s.nodes)} }
-
-func (s *Scraper) missedSlot(name string) bool {
-	snapshot := s.cfg.Store.Snapshot(name)
-	return snapshot == nil || time.Since(snapshot.Received) >= s.cfg.Resolution
-}
 
 // resetLocked discards a node's carried state and cancels any visit in flight.
 func (s *Scraper) resetLocked(name string, n *node) {
@@ -310,8 +288,7 @@ func (s *Scraper) Live() error {
 	return nil
 }
 
-// FirstSuccess returns when this replica first scraped a node successfully, or the zero time. Samples that it
-// receives from other replicas do not count.
+// FirstSuccess returns when a node was first scraped successfully, or the zero time.
 func (s *Scraper) FirstSuccess() time.Time {
 	if first := s.firstSuccess.Load(); first != nil {
 		return *first

@@ -34,7 +34,6 @@ type fixture struct {
 	store    *store.Store
 	registry *prometheus.Registry
 	began    time.Time
-	disowned atomic.Bool
 	claimed  atomic.Bool // the node "stateless" has gained a claim
 
 	mu        sync.Mutex
@@ -51,7 +50,6 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Scraper = New(Config{
 		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
-		Owns:          func(string) bool { return !f.disowned.Load() },
 		HasPods:       func(node string) bool { return node != "idle" && node != "virtual" },
 		MayHaveClaims: func(node string) bool { return node != "stateless" || f.claimed.Load() },
 		Event: func(t *store.Target, kind, reason, message string) {
@@ -454,71 +452,5 @@ func TestWarnings(t *testing.T) {
 		wait(90 * time.Minute)
 		f.wantOutput("kubelets are not verified", "kubelets are not verified")
 		f.exposes(`reason="ClockSkew",state="OK"`, `metrics_server_kubelet_trust_nodes{trust="Insecure"} 1`)
-	})
-}
-
-func TestNodeOfAnotherReplica(t *testing.T) {
-	scenario(t, func(t *testing.T, f *fixture) {
-		f.disowned.Store(true)
-		f.add("a")
-		wait(3*period + schedule{}.phase("a", period))
-		f.take("a")
-		ownerDelivers := func() {
-			for range 5 {
-				f.store.Merge(store.Record{
-					Status:       v1alpha1.ScrapeStatus{Name: "a"},
-					Snapshot:     &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: store.Usage{Window: period}}},
-					OwnerSampled: time.Now(),
-				})
-				wait(period)
-			}
-			if calls := f.take("a"); len(calls) > 0 {
-				t.Errorf("scraped twice, at %v", calls)
-			}
-		}
-		ownerDelivers()
-		f.exposes("!last_request_time")
-
-		// The owner has just missed the node's slot and is detected as dead.
-		f.disowned.Store(false)
-		f.Rebalance()
-		if wait(time.Second); len(f.take("a")) != 1 {
-			t.Error("not taken over at once")
-		}
-
-		// The owner is alive but delivers nothing.
-		f.disowned.Store(true)
-		for i := range 20 {
-			if wait(period); f.store.Snapshot("a") == nil {
-				t.Fatal("no replica scrapes the node")
-			}
-			if calls := f.take("a"); i >= 2 && len(calls) != 1 {
-				t.Errorf("period %d: scraped at %v, want once", i, calls)
-			}
-		}
-		ownerDelivers()
-	})
-}
-
-func TestReplicaWithoutNodesScrapesUntilItSucceeds(t *testing.T) {
-	scenario(t, func(t *testing.T, f *fixture) {
-		f.disowned.Store(true)
-		f.fail("a", v1alpha1.UnknownCA)
-		f.add("a")
-		scrapesWhileOwnerDelivers := func() int {
-			for range 5 {
-				f.store.Merge(store.Record{Status: v1alpha1.ScrapeStatus{Name: "a"}, Snapshot: &store.Snapshot{Received: time.Now()}, OwnerSampled: time.Now()})
-				wait(period)
-			}
-			return len(f.take("a"))
-		}
-		if got := scrapesWhileOwnerDelivers(); got == 0 || !f.FirstSuccess().IsZero() {
-			t.Errorf("with a wrong CA: %d scrapes, the first success at %v", got, f.FirstSuccess())
-		}
-
-		f.fail("a", "")
-		if got := scrapesWhileOwnerDelivers(); got != 1 || f.FirstSuccess().IsZero() {
-			t.Errorf("with the right CA: %d scrapes, the first success at %v", got, f.FirstSuccess())
-		}
 	})
 }

@@ -33,7 +33,7 @@ const (
 
 // carriedState is the state that one visit passes to the next.
 type carriedState struct {
-	// failures counts the consecutive failed scrapes on this replica.
+	// failures counts the consecutive failed scrapes.
 	failures int
 	// diskDue is when storage usage is next collected. Zero means as soon as the node has usage.
 	diskDue time.Time
@@ -41,8 +41,6 @@ type carriedState struct {
 	idleScrapeDue time.Time
 	// emptyReports counts the consecutive reports that had no containers while pods were running.
 	emptyReports int
-	// delegated is set if the last scrape was left to another replica.
-	delegated bool
 
 	// The last logged values, and the time of the last warning.
 	state           v1alpha1.ScrapeState
@@ -83,36 +81,26 @@ func (v *visit) run(ctx context.Context) time.Time {
 	return v.idleScrapeDue
 }
 
-// scrape scrapes the node, unless the node is removed, excluded or left to another replica. It returns when
-// the node is next due if no scrape is skipped.
+// scrape scrapes the node, unless the node is removed or excluded. It returns when the node is next due if no
+// scrape is skipped.
 func (v *visit) scrape(ctx context.Context) time.Time {
 	next := v.schedule.regular(v.name, v.start)
 	if v.target == nil {
 		v.cfg.Client.Forget(v.name)
 		return next
 	}
-	// If a node's owner cannot reach the node or this replica, its samples age, and this replica
-	// takes over. A replica that has never scraped a node delegates none: it may own no node, and its
-	// readiness depends on a successful scrape.
-	before, _ := v.cfg.Store.Record(v.name)
-	owned := v.cfg.Owns(v.name)
-	v.delegated = !owned && !v.FirstSuccess().IsZero() && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
-	if v.delegated || v.target.Skip != "" {
-		v.carriedState = carriedState{delegated: v.delegated}
+	if v.target.Skip != "" {
 		v.cfg.Client.Disconnect(v.name)
-		v.metrics.forget(v.name)
 		return next
 	}
 
+	before, _ := v.cfg.Store.Record(v.name)
 	if before.Status.DiskFailure != nil && !v.hasDemand(v.name) {
 		// Without demand no Summary is requested, so the failure would outlast its cause.
 		before.Status.DiskFailure = nil
 		v.diskDue = time.Time{}
 	}
 	record := v.scrapeUsage(ctx, before.Status)
-	if owned && record.Snapshot != nil {
-		record.OwnerSampled = record.Snapshot.Received
-	}
 	if !v.publish(ctx, record, true) {
 		return next
 	}
@@ -162,7 +150,6 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 			v.scheduleDisk()
 		}
 	})
-	status.Replica = ""
 	status.LastScrape = v.start
 	status.Duration.Duration = time.Since(v.start)
 	if err = cmp.Or(err, emptyErr); err != nil {
@@ -239,28 +226,22 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 		v.warning = warning
 		v.warned = v.start
 		v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
-		v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
+		v.cfg.Event(v.target, corev1.EventTypeWarning, string(warning), status.Warning.Error())
 	}
 	switch reason := reasonOf(status.Failure); {
 	case status.State == v.state && reason == v.reason:
 		// Nothing has changed.
 	case status.State == v1alpha1.Failing:
 		v.cfg.Log.Warn("node cannot be scraped", "node", v.name, "reason", reason, "err", status.Failure)
-		v.event(corev1.EventTypeWarning, reasonFailed, fmt.Sprintf("%s: %v", reason, status.Failure))
+		v.cfg.Event(v.target, corev1.EventTypeWarning, reasonFailed, fmt.Sprintf("%s: %v", reason, status.Failure))
 	case status.State == v1alpha1.Waiting:
 		v.cfg.Log.Info("waiting for a node that is new or not ready", "node", v.name, "reason", reason, "err", status.Failure)
 	case v.state == v1alpha1.Failing:
 		v.cfg.Log.Info("node is scraped again", "node", v.name)
-		v.event(corev1.EventTypeNormal, reasonRecovered, "The metrics server scrapes the node again")
+		v.cfg.Event(v.target, corev1.EventTypeNormal, reasonRecovered, "The metrics server scrapes the node again")
 	}
 	v.state = status.State
 	v.reason = reasonOf(status.Failure)
-}
-
-func (v *visit) event(eventType, reason, message string) {
-	if v.cfg.Owns(v.name) {
-		v.cfg.Event(v.target, eventType, reason, message)
-	}
 }
 
 func asFailure(err error) *v1alpha1.Failure {

@@ -29,27 +29,17 @@ type demand struct {
 
 // Demand records that a client reads data that most kubelets offer only in their Summary: a Disk,
 // Detail or Network. Summaries are large, so they are fetched only while there is demand.
-func (s *Store) Demand(scope Scope) { s.DemandAt(scope, time.Now()) }
-
-// DemandAt is like Demand for a read at an earlier time, such as on another replica.
-func (s *Store) DemandAt(scope Scope, at time.Time) {
-	if time.Since(at) >= DemandPeriod {
-		return
-	}
-
+func (s *Store) Demand(scope Scope) {
 	d := &s.demand
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	now := time.Now()
 	for included := range scope + 1 {
-		gap := at.Sub(d.last[included])
-		if gap < time.Second {
-			continue // Replicas send each other's demands back.
-		}
-		d.last[included] = at
-		if gap >= DemandPeriod {
-			d.first[included] = at
+		if now.Sub(d.last[included]) >= DemandPeriod {
+			d.first[included] = now
 			d.begins.Notify()
 		}
+		d.last[included] = now
 	}
 }
 

@@ -114,7 +114,7 @@ func TestObserver(t *testing.T) {
 	s.Add(target("a"))
 	put(s, "a", report())
 	s.Put(Record{Status: status}) // a failed scrape
-	s.Merge(Record{Status: status, Snapshot: &Snapshot{}, Disk: &Disk{Received: time.Now()}})
+	s.Put(Record{Status: status, Disk: &Disk{Received: time.Now()}})
 	s.Remove("a")
 	if diff := cmp.Diff(got, trace{"a snapshot=true disk=false", "a snapshot=false disk=true", "a removed"}); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)

@@ -24,8 +24,7 @@ const (
 )
 
 // A Series is the usage of a node or container, plus the counter from which the next usage is
-// computed. Readers need only Usage and Detail; the rest is exported for replicas to exchange. Ages are by the
-// server's clock, at Snapshot.Received.
+// computed. Ages are by the server's clock, at Snapshot.Received.
 type Series struct {
 	Usage
 	// Detail was received at Snapshot.Detailed.

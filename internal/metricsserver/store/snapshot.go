@@ -8,10 +8,6 @@ import (
 	"time"
 )
 
-// settledReports is the number of reports after which a node's usage is complete. A new node's
-// second report is requested before a full period has passed, so it may repeat samples of the first.
-const settledReports = 3
-
 // A Snapshot is the usage of one node and its pods, plus the state needed to compute the next one.
 // It is immutable.
 type Snapshot struct {
@@ -22,7 +18,6 @@ type Snapshot struct {
 	// OldClock is the latest time, in Unix milliseconds, that Clock can have shown before it jumped. A
 	// sample with a later timestamp was certainly taken after the jump.
 	OldClock int64
-	Reports  int // number of reports so far, capped at settledReports
 	// Detailed is the time, by the server's clock, of the last report that had details. If it is zero,
 	// every Detail and Network in the snapshot is zero or nil too.
 	Detailed time.Time
@@ -199,7 +194,6 @@ func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
 	if u.isFirst {
 		prev = &Snapshot{}
 	}
-	s.Reports = min(prev.Reports+1, settledReports)
 	s.Node = prev.Node
 	if !prev.Detailed.IsZero() && now.Sub(prev.Detailed) <= l.detailAge {
 		s.Detailed = prev.Detailed

@@ -43,7 +43,7 @@ type Config struct {
 	Observer Observer
 }
 
-// An Observer sees every sample that a Store accepts, from this replica or another. Its methods are
+// An Observer sees every sample that a Store accepts. Its methods are
 // called one at a time with the Store locked, so they must be quick, and may call only Demand.
 type Observer interface {
 	// Stored reports a node's new Snapshot or Disk; the other may be nil. Both are immutable. A
@@ -60,31 +60,21 @@ type Store struct {
 	demand demand
 
 	mu      sync.RWMutex // guards the fields below
-	nodes   map[string]*entry
+	nodes   map[string]*Record
 	version uint64
 }
 
-// A Record is the stored state of one node. Replicas exchange it in gob, so its field names, and
-// those of the types that it contains, are a wire format.
+// A Record is the stored state of one node.
 type Record struct {
 	Status   v1alpha1.ScrapeStatus
 	Snapshot *Snapshot // may be nil
 	Disk     *Disk     // may be nil
-	// OwnerSampled is when the replica that owns the node last sampled it.
-	OwnerSampled time.Time
-}
-
-type entry struct {
-	Record
-	// scraped is the Store's version when this replica last scraped the node. diskScraped is the version when
-	// it last collected the node's storage usage.
-	scraped, diskScraped uint64
 }
 
 // New returns an empty Store.
 func New(cfg Config) *Store {
 	cfg.MaxAge = cmp.Or(cfg.MaxAge, retentionPeriods*cfg.Resolution)
-	return &Store{cfg: cfg, demand: demand{begins: notify.NewSignal()}, nodes: map[string]*entry{}}
+	return &Store{cfg: cfg, demand: demand{begins: notify.NewSignal()}, nodes: map[string]*Record{}}
 }
 
 // Version increases with every write. It does not change when samples expire.
@@ -123,7 +113,7 @@ func (s *Store) Record(node string) (Record, bool) {
 	if !ok {
 		return Record{}, false
 	}
-	return s.current(e.Record), true
+	return s.current(*e), true
 }
 
 // Records returns the Record of every node, sorted by name.
@@ -131,7 +121,7 @@ func (s *Store) Records() []Record {
 	s.mu.RLock()
 	records := make([]Record, 0, len(s.nodes))
 	for _, e := range s.nodes {
-		records = append(records, s.current(e.Record))
+		records = append(records, s.current(*e))
 	}
 	s.mu.RUnlock()
 	slices.SortFunc(records, func(a, b Record) int { return strings.Compare(a.Status.Name, b.Status.Name) })
@@ -163,7 +153,7 @@ func (s *Store) Ready() error {
 	s.mu.RLock()
 	var example string
 	for name, e := range s.nodes {
-		if _, ok := s.current(e.Record).Snapshot.NodeUsage(); ok {
+		if _, ok := s.current(*e).Snapshot.NodeUsage(); ok {
 			s.mu.RUnlock()
 			return nil
 		}
@@ -183,7 +173,7 @@ func (s *Store) Outage() (node string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for name, e := range s.nodes {
-		if _, ok := s.current(e.Record).Snapshot.NodeUsage(); ok {
+		if _, ok := s.current(*e).Snapshot.NodeUsage(); ok {
 			return ""
 		}
 		if e.Status.State == v1alpha1.Failing && (node == "" || name < node) {

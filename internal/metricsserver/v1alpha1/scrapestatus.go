@@ -25,8 +25,6 @@ const (
 type ScrapeStatus struct {
 	Name  string      `json:"name"`
 	State ScrapeState `json:"state"`
-	// Replica names the other replica that scraped the node; it is empty if this one did.
-	Replica string `json:"replica,omitempty"`
 	// URL is the endpoint that last responded, and Trust is how it was verified.
 	URL   string `json:"url,omitempty"`
 	Trust Trust  `json:"trust,omitempty"`

@@ -191,7 +191,6 @@ func TestValues(t *testing.T) {
 		{chart: metricsServer, set: "revisionHistoryLimit=0", want: "revisionHistoryLimit: 0"},
 		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},
 		{chart: metricsServer, set: "addonResizer.enabled=false,rbac.pspEnabled=false", want: "insecureSkipTLSVerify: true"},
-		{chart: metricsServer, set: "containerPort=10251,replicas=2", want: "--peer-port=10252"},
 		{chart: metricsServer, set: "kubeletPinClaim=pins", want: "fsGroup: 1000"},
 		{chart: metricsServer, set: "kubeletPinClaim=pins,podSecurityContext.fsGroup=7", want: "fsGroup: 7"},
 		{chart: metricsServer, set: "kubeletPinClaim=pins,podSecurityContext=null,securityContext=null", want: "claimName: \"pins\""},

@@ -61,7 +61,6 @@ func testMetricsServer(c *cluster) {
 			c.t.Error("an existing Secret overrides apiService.caBundle")
 		}
 		c.rolledOut("--namespace=monitoring deployment/metrics-server")
-		c.serves("/apis/coordination.k8s.io/v1/namespaces/monitoring/leases/metrics-server", `:10251.*:10251`)
 		c.serves("/apis/metrics.k8s.io/v1/nodes/n1", `"cpu"`)
 		c.prints("kubectl top nodes", nodeRow)
 	})

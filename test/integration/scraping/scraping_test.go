@@ -4,9 +4,7 @@
 package scraping
 
 import (
-	"fmt"
 	"math"
-	"os"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -14,16 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
-func TestMain(m *testing.M) {
-	if name := os.Getenv(replicaVariable); name != "" {
-		if err := runReplica(name, os.Args[1], os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
-	goleak.VerifyTestMain(m)
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func check(t *testing.T, err error) {
 	t.Helper()

@@ -2,10 +2,7 @@
 {{- fail "addonResizer.enabled: its formula fits upstream's server, not this one. Set it to false and set resources." }}
 {{- end }}
 {{- $name := include "metrics.fullname" . }}
-{{- $shared := gt (int .Values.replicas) 1 }}
 {{- $secret := include "metrics.tlsSecret" . }}
-{{- $peerPort := int .Values.peerPort }}
-{{- if eq $peerPort (int .Values.containerPort) }}{{ $peerPort = add1 $peerPort }}{{ end }}
 {{- $podSecurityContext := deepCopy (.Values.podSecurityContext | default dict) }}
 {{- if .Values.kubeletPinClaim }}
 {{- if has "--kubelet-insecure-tls" (concat (.Values.defaultArgs | default list) (.Values.args | default list)) }}
@@ -56,11 +53,6 @@ spec:
             - --tls-cert-file=/etc/metrics-server/tls/tls.crt
             - --tls-private-key-file=/etc/metrics-server/tls/tls.key
             {{- end }}
-            {{- if $shared }}
-            - --peer-lease={{ include "metrics.namespace" . }}/{{ $name }}
-            - --peer-address=$(POD_IP)
-            - --peer-port={{ $peerPort }}
-            {{- end }}
             {{- if .Values.kubeletPinClaim }}
             - --kubelet-pin-dir=/var/lib/kubelet-pins
             {{- end }}
@@ -68,18 +60,9 @@ spec:
             - --history
             {{- end }}
             {{- with .Values.args }}{{ toYaml . | nindent 12 }}{{ end }}
-          {{- if $shared }}
-          env:
-            - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-          {{- end }}
           ports:
             - name: https
               containerPort: {{ .Values.containerPort }}
-            {{- if $shared }}
-            - name: peers
-              containerPort: {{ $peerPort }}
-            {{- end }}
           {{- include "metrics.fields" (pick .Values "resources" "securityContext" "livenessProbe" "readinessProbe") | nindent 10 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}

@@ -36,17 +36,4 @@ rules:
   - apiGroups: [metrics.holdfast.dev]
     resources: [nodeusages, podusages, workloadusages, namespaceusages, volumemetrics, podstoragemetrics, nodescrapes]
     verbs: [get, list, watch]
-{{- if gt (int .Values.replicas) 1 }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: {{ $name }}-peers
-  namespace: {{ include "metrics.namespace" . }}
-  labels: {{- include "metrics.labels" . | nindent 4 }}
-rules:
-  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, patch], resourceNames: [{{ $name }}]}
----
-{{ include "metrics.binding" (dict "root" . "kind" "Role" "role" (print $name "-peers") "name" (print $name "-peers") "namespace" (include "metrics.namespace" .)) }}
-{{- end }}
 {{- end }}

@@ -16,7 +16,6 @@ kubeletPinClaim: set-pin-claim
 defaultArgs: [--metric-resolution=41s]
 replicas: 4002
 history: {enabled: true}
-peerPort: 4003
 containerPort: 4004
 hostNetwork: {enabled: true}
 service: {type: NodePort, port: 4005, annotations: {a: set-service-annotation}, labels: {a: set-service-label}}
