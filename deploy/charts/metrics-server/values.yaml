@@ -29,10 +29,19 @@ history:
 
 # Each replica scrapes every node.
 replicas: 1
-containerPort: 10250
+# Empty means 10250, as upstream, or 4443 with hostNetwork, where 10250 is the kubelet's.
+containerPort:
 # For clusters whose API server cannot reach pod addresses.
 hostNetwork:
   enabled: false
+# Holdfast only. Admits the server's traffic, and no other traffic of its pods.
+networkPolicy:
+  enabled: false
+  # The NetworkPolicyPeers that may connect: the API servers, and Prometheus if you
+  # use it. Empty means any source.
+  from: []
+  # The TCP ports of the API server and the kubelets. DNS is always allowed.
+  egressPorts: [443, 6443, 10250]
 service:
   type: ClusterIP
   port: 443

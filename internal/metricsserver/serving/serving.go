@@ -136,7 +136,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		}
 		s.listener, err = listen(ctx, cfg.Settings)
 		if err != nil {
-			return nil, fmt.Errorf("%w (choose another port with --secure-port)", err)
+			return nil, fmt.Errorf("%w (choose another port with --secure-port, or with the chart's containerPort)", err)
 		}
 	}
 

@@ -31,6 +31,16 @@ helm.sh/chart: {{ print .Chart.Name "-" .Chart.Version | replace "+" "_" | trunc
 {{ .Values.namespaceOverride | default .Release.Namespace }}
 {{- end }}
 
+{{/* The server's port. On the host's network, upstream's default belongs to the kubelet. */}}
+{{- define "metrics.port" -}}
+{{- $port := .Values.containerPort | default (.Values.hostNetwork.enabled | default false | ternary 4443 10250) | int }}
+{{- $args := concat (.Values.defaultArgs | default list) (.Values.args | default list) }}
+{{- if and .Values.hostNetwork.enabled (or (eq $port 10250) (has "--secure-port=10250" $args)) }}
+{{- fail "hostNetwork.enabled: the kubelet has the host's port 10250. Set containerPort to another port, such as 4443, and remove --secure-port from args." }}
+{{- end }}
+{{- $port }}
+{{- end }}
+
 {{/* The Secret of the serving certificate; empty if the server generates its own. */}}
 {{- define "metrics.tlsSecret" -}}
 {{- if eq .Values.tls.type "existingSecret" }}

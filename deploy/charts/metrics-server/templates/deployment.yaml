@@ -44,7 +44,7 @@ spec:
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
-            - --secure-port={{ .Values.containerPort }}
+            - --secure-port={{ include "metrics.port" . }}
             {{- with .Values.defaultArgs }}{{ toYaml . | nindent 12 }}{{ end }}
             {{- if .Values.metrics.enabled }}
             - --authorization-always-allow-paths=/healthz,/livez,/readyz,/metrics
@@ -62,7 +62,7 @@ spec:
             {{- with .Values.args }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - name: https
-              containerPort: {{ .Values.containerPort }}
+              containerPort: {{ include "metrics.port" . }}
           {{- include "metrics.fields" (pick .Values "resources" "securityContext" "livenessProbe" "readinessProbe") | nindent 10 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}

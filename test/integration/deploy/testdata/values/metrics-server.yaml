@@ -17,7 +17,8 @@ defaultArgs: [--metric-resolution=41s]
 replicas: 4002
 history: {enabled: true}
 containerPort: 4004
-hostNetwork: {enabled: true}
+hostNetwork: {enabled: false} # true excludes networkPolicy
+networkPolicy: {enabled: true, from: [{podSelector: {matchLabels: {a: set-policy-peer}}}], egressPorts: [4003]}
 service: {type: NodePort, port: 4005, annotations: {a: set-service-annotation}, labels: {a: set-service-label}}
 apiService: {create: true, annotations: {a: set-api-annotation}}
 tls:
