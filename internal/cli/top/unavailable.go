@@ -11,7 +11,7 @@ import (
 )
 
 // whyUnavailable explains a 503 from the aggregator, the part of the API server that forwards requests
-// to the metrics server. A metrics server that rejects the aggregator is ready,
+// to the metrics server. A metrics server that the aggregator cannot reach, or that rejects the aggregator, is ready,
 // yet cannot be queried. Only the APIService shows this, in the status of the aggregator's probes.
 func (s *Source) whyUnavailable(ctx context.Context) string {
 	const name = "v1beta1.metrics.k8s.io"
@@ -29,6 +29,12 @@ func (s *Source) whyUnavailable(ctx context.Context) string {
 			case c.Reason == "FailedDiscoveryCheck" && strings.HasSuffix(c.Message, ": 401"):
 				return "the metrics server rejects the certificate of the API server's front proxy; see its log, and check that " +
 					"kube-apiserver's --proxy-client-cert-file is valid for --requestheader-client-ca-file and --requestheader-allowed-names"
+			case c.Reason == "FailedDiscoveryCheck" && strings.Contains(c.Message, "x509: "):
+				return "the API server rejects the metrics server's certificate (" + c.Message + "); check the APIService's caBundle"
+			case c.Reason == "FailedDiscoveryCheck" && !strings.Contains(c.Message, "bad status from"):
+				// The aggregator probes only a Service that has a ready pod.
+				return "the metrics server's pod is ready, but the API server cannot reach it (" + c.Message + "); allow the pod's port in firewalls " +
+					"and NetworkPolicies, or set the chart's hostNetwork.enabled if the control plane has no route to pods"
 			}
 		}
 	}

@@ -17,7 +17,11 @@ func TestScrapesExplainsAnUnavailableAPI(t *testing.T) {
 		reason, probe, want string
 	}{
 		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "bad status from https://10.0.0.1:10250/apis/metrics.k8s.io/v1beta1: 401", "--proxy-client-cert-file"},
-		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "dial tcp 10.0.0.1:401: i/o timeout", "down or not ready"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "dial tcp 10.0.0.1:401: i/o timeout", "cannot reach it (dial tcp 10.0.0.1:401: i/o timeout)"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "failing or missing response from https://10.0.0.1:10250: Address is not allowed", "hostNetwork.enabled"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "timed out waiting for https://10.0.0.1:10250", "the API server cannot reach it"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "tls: failed to verify certificate: x509: certificate signed by unknown authority", "caBundle"},
+		{http.StatusServiceUnavailable, "FailedDiscoveryCheck", "bad status from https://10.0.0.1:10250/apis/metrics.k8s.io/v1beta1: 500", "down or not ready"},
 		{http.StatusServiceUnavailable, "MissingEndpoints", "", `"kubectl get pods --namespace metrics"`},
 		{http.StatusUnauthorized, "Passed", "", "the server's own words"}, // before the next probe
 	} {
