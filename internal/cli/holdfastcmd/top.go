@@ -102,9 +102,11 @@ func newTopNodes(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes [NAME]",
 		Short: "Show the resource usage of nodes",
-		Long: `Shows each node's CPU usage, also as a percentage of its allocatable CPU; its
-memory working set; and the usage of the filesystem of its kubelet directory,
-with its growth and the time until it is full.
+		Long: `Shows each node's CPU usage and memory working set, and the usage of the
+filesystem of its kubelet directory, with its growth and the time until it is full.
+
+CPU% and MEMORY% are of the node's allocatable amount, as in kubectl. The usage
+includes the system's, so they can exceed 100%.
 
 Exit code 1 means that a node did not respond; the others are shown.`,
 		Example: `  holdfast top nodes

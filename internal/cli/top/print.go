@@ -15,6 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
 )
 
+// allocatableNote follows a table of nodes in which a share is over 100%.
+const allocatableNote = "\nCPU% and MEMORY% are of the node's allocatable amount. They can exceed 100%, because\n" +
+	"that amount excludes what is reserved for the system, and the usage includes the system.\n"
+
 // PrintNodes writes nodes in their order.
 func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 	if done, err := format.Data(w, all); done {
@@ -29,13 +33,19 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 		headers = append(headers, "inodes", "images", "processes", "swap")
 	}
 	t := table{headers: headers}
+	note := ""
 	for i := range all {
 		n := &all[i]
+		cpu, allocatableCPU := nanocores(n.CPU), float64(n.Allocatable.Cpu().MilliValue())*1e6
+		memory, allocatableMemory := workingSet(n.Memory), float64(n.Allocatable.Memory().Value())
+		if exceeds(cpu, allocatableCPU) || exceeds(memory, allocatableMemory) {
+			note = allocatableNote
+		}
 		disk := orZero(n.Fs)
 		row := []any{
 			n.NodeName,
-			millicores(nanocores(n.CPU)), share(nanocores(n.CPU), float64(n.Allocatable.Cpu().MilliValue())*1e6),
-			size(workingSet(n.Memory)), share(workingSet(n.Memory), float64(n.Allocatable.Memory().Value())),
+			millicores(cpu), share(cpu, allocatableCPU),
+			size(memory), share(memory, allocatableMemory),
 			size(disk.UsedBytes), size(disk.CapacityBytes), bar(fullness(disk)),
 		}
 		if format == cli.Wide {
@@ -52,7 +62,11 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 		m := orZero(n.Metrics)
 		t.add(row, growthCells(orZero(m.Filesystem).Growth), detailCells(m.Details, format), networkCells(m.Network, format), usageHistoryCells(m.History))
 	}
-	return t.write(w)
+	if err := t.write(w); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, note)
+	return err
 }
 
 // PrintPods writes pods in their order.
@@ -223,6 +237,9 @@ func share(n *uint64, whole float64) string {
 	}
 	return percent(float64(*n) / whole)
 }
+
+// exceeds reports whether n is known, and more than a known whole.
+func exceeds(n *uint64, whole float64) bool { return n != nil && whole > 0 && float64(*n) > whole }
 
 // percent formats a fraction, rounding down so that 100% means full.
 func percent(fraction float64) string {

@@ -296,6 +296,22 @@ func TestJSON(t *testing.T) {
 	}
 }
 
+func TestShareOverAllocatableIsExplained(t *testing.T) {
+	for _, test := range []struct {
+		cpu, memory uint64
+		want        bool
+	}{{cpu: 1e9, memory: 100}, {cpu: 1.25e9, memory: 1, want: true}, {cpu: 1, memory: 125, want: true}} {
+		node := Node{
+			NodeStats:   statsapi.NodeStats{CPU: &statsapi.CPUStats{UsageNanoCores: &test.cpu}, Memory: &statsapi.MemoryStats{WorkingSetBytes: &test.memory}},
+			Allocatable: v1.ResourceList{v1.ResourceCPU: resource.MustParse("1"), v1.ResourceMemory: resource.MustParse("100")},
+		}
+		var b bytes.Buffer
+		if err := PrintNodes(&b, []Node{node}, cli.Table); err != nil || strings.Contains(b.String(), "allocatable") != test.want {
+			t.Errorf("%+v: got %v and\n%s", test, err, &b)
+		}
+	}
+}
+
 func TestOrders(t *testing.T) {
 	volumes := func() []Volume {
 		known := func(name string, n uint64, age time.Duration) Volume {
