@@ -63,11 +63,8 @@ func (c *cluster) pods(apiVersion, kind string, form func(*corev1.Pod) message) 
 		return marshalAll(count, item)
 	}
 	all.changes = c.changes
-	all.encode = func(p *corev1.Pod) []byte {
-		item := marshal(form(p))
-		c.changeBytes.Add(int64(len(item)))
-		return item
-	}
+	all.encode = func(p *corev1.Pod) []byte { return marshal(form(p)) }
+	all.traffic = &c.podWatch
 	return all
 }
 
@@ -84,6 +81,7 @@ type collection struct {
 	items            func() [][]byte
 	changes          <-chan change // nil if nothing changes
 	encode           func(*corev1.Pod) []byte
+	traffic          *watchTraffic // that of the changes
 }
 
 // newCollection encodes the objects once, when a server first lists them.
@@ -100,15 +98,16 @@ func marshalAll(count int, item func(int) message) [][]byte {
 }
 
 func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	out := bufio.NewWriterSize(w, 64<<10)
 	if r.FormValue("watch") == "" {
 		w.Header().Set("Content-Type", runtime.ContentTypeProtobuf)
+		out := bufio.NewWriterSize(w, bufferSize)
 		c.list(out)
 		_ = out.Flush() // fails only if the client has disconnected
 		return
 	}
 	w.Header().Set("Content-Type", runtime.ContentTypeProtobuf+";stream=watch")
-	if r.FormValue("sendInitialEvents") == "true" {
+	out := newWatchWriter(w, r)
+	if isStreamingList(r) {
 		for _, item := range c.items() {
 			c.event(out, watch.Added, item)
 		}
@@ -123,9 +122,10 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		timeout = time.After(time.Duration(seconds) * time.Second)
 	}
 	selector, err := fields.ParseSelector(r.FormValue("fieldSelector"))
-	for err == nil && out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
+	for err == nil && out.Flush() == nil {
 		select {
 		case change := <-c.changes:
+			out.traffic = c.traffic
 			c.send(out, change, selector)
 		case <-timeout:
 			return

@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"net/http/httptest"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -35,7 +37,7 @@ type cluster struct {
 	created  metav1.Time
 
 	changes     chan change                    // consumed by the single pod watch
-	changeBytes atomic.Int64                   // total size of the pods sent for those changes
+	podWatch    watchTraffic                   // that of those changes
 	generations []atomic.Int32                 // how often each pod was replaced, by node and then by app
 	replaced    atomic.Int64                   // pods
 	newest      atomic.Pointer[kubeletsim.Pod] // the last replacement
@@ -120,16 +122,37 @@ func simulatedPod(node, app, generation int) kubeletsim.Pod {
 	return p
 }
 
-// managedFields approximates those of a Deployment's pod: two managers, 2 KB in total.
+// managedFields approximates those of a Deployment's pod: two managers, 2 KB in total. The text is realistic,
+// because it decides how well a pod compresses.
 var managedFields = func() []metav1.ManagedFieldsEntry {
-	fields := metav1.NewFieldsV1(`{"f:` + strings.Repeat("x", 1000) + `":{}}`)
+	fields := func(names string) string {
+		return `".":{},"f:` + strings.Join(strings.Fields(names), `":{},"f:`) + `":{}`
+	}
+	container := fields("image imagePullPolicy name terminationMessagePath terminationMessagePolicy") +
+		`,"f:resources":{"f:limits":{` + fields("memory") + `},"f:requests":{` + fields("cpu memory") + `}}`
+	spec := fmt.Sprintf(`{"f:metadata":{"f:generateName":{},"f:labels":{%s},"f:ownerReferences":{"k:{\"uid\":\"%s\"}":{}}},`+
+		`"f:spec":{"f:containers":{"k:{\"name\":\"app\"}":{%[3]s},"k:{\"name\":\"proxy\"}":{%[3]s}},%[4]s}}`,
+		fields("app pod-template-hash team"), uid(0), container,
+		fields("dnsPolicy enableServiceLinks restartPolicy schedulerName securityContext terminationGracePeriodSeconds"))
+	var conditions []string
+	for kind := range strings.FieldsSeq("ContainersReady Initialized PodReadyToStartContainers PodScheduled Ready") {
+		conditions = append(conditions, fmt.Sprintf(`"k:{\"type\":\"%s\"}":{%s}`, kind, fields("lastProbeTime lastTransitionTime observedGeneration status type")))
+	}
+	status := fmt.Sprintf(`{"f:status":{"f:conditions":{%s},%s}}`, strings.Join(conditions, ","),
+		fields("containerStatuses hostIP hostIPs observedGeneration phase podIP podIPs startTime"))
 	return []metav1.ManagedFieldsEntry{
-		{Manager: "kube-controller-manager", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1", FieldsV1: fields},
-		{Manager: "kubelet", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1", FieldsV1: fields, Subresource: "status"},
+		{Manager: "kube-controller-manager", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1", FieldsV1: metav1.NewFieldsV1(spec)},
+		{Manager: "kubelet", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1", FieldsV1: metav1.NewFieldsV1(status), Subresource: "status"},
 	}
 }()
 
-func uid(i int) types.UID { return types.UID(fmt.Sprintf("00000000-0000-4000-8000-%012d", i)) }
+// digest returns bytes that depend on i and do not compress.
+func digest(i int) [sha256.Size]byte { return sha256.Sum256([]byte(strconv.Itoa(i))) }
+
+func uid(i int) types.UID {
+	d := digest(i)
+	return types.UID(fmt.Sprintf("%x-%x-%x-%x-%x", d[:4], d[4:6], d[6:8], d[8:10], d[10:16]))
+}
 
 func (c *cluster) node(i int) *corev1.Node {
 	n := c.kubelets[i].Node()
@@ -141,7 +164,9 @@ func (c *cluster) node(i int) *corev1.Node {
 	return n
 }
 
-func image(app int) string { return fmt.Sprintf("registry.example/%s@sha256:%064d", appName(app), app) }
+func image(app int) string {
+	return fmt.Sprintf("registry.example/%s@sha256:%x", appName(app), digest(app))
+}
 
 var resources = corev1.ResourceRequirements{
 	Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("250m"), corev1.ResourceMemory: resource.MustParse("128Mi")},

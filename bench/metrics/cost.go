@@ -20,8 +20,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// Measuring begins one period and settleTime after the last server is ready.
-const settleTime = 5 * time.Second
+// Measuring begins one period and settleTime after the last server is ready. A server needs two
+// Summaries, a minute apart, to find that volumes are steady.
+const settleTime = time.Minute + 5*time.Second
 
 // A scenario is a server in a cluster of its own, and what it costs a minute.
 type scenario struct {
@@ -43,7 +44,7 @@ type scenario struct {
 }
 
 // counters are cumulative, until measure converts them to rates a minute.
-type counters struct{ cpu, kubeletBytes, watchBytes, replaced, connections float64 }
+type counters struct{ cpu, kubeletBytes, watchBytes, plainWatchBytes, replaced, connections float64 }
 
 // measureCosts runs all scenarios at once, so that they see the same host. A small host cannot simulate several
 // large clusters, so those run one after the other.
@@ -160,7 +161,10 @@ func readVolumes(ctx context.Context, server *server) error {
 
 func (s *scenario) read(server *server) (counters, error) {
 	cpu, err := server.cpu()
-	c := counters{cpu: float64(cpu), watchBytes: float64(s.cluster.changeBytes.Load()), replaced: float64(s.cluster.replaced.Load())}
+	c := counters{
+		cpu: float64(cpu), replaced: float64(s.cluster.replaced.Load()),
+		watchBytes: float64(s.cluster.podWatch.sent.Load()), plainWatchBytes: float64(s.cluster.podWatch.plain.Load()),
+	}
 	for _, k := range s.cluster.kubelets {
 		c.kubeletBytes += float64(k.BytesSent())
 		accepted, _ := k.Connections()
@@ -184,7 +188,8 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 	minutes := lasts.Minutes()
 	s.counters = counters{
 		(after.cpu - before.cpu) / minutes, (after.kubeletBytes - before.kubeletBytes) / minutes,
-		(after.watchBytes - before.watchBytes) / minutes, (after.replaced - before.replaced) / minutes, (after.connections - before.connections) / minutes,
+		(after.watchBytes - before.watchBytes) / minutes, (after.plainWatchBytes - before.plainWatchBytes) / minutes,
+		(after.replaced - before.replaced) / minutes, (after.connections - before.connections) / minutes,
 	}
 	return err
 }
@@ -193,8 +198,8 @@ func (s *scenario) measure(ctx context.Context, server *server, lasts time.Durat
 func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d nodes, scraped every %.0f s; CPU, traffic and replaced pods are per minute.\n\n", nodes, resolution.Seconds())
-	b.WriteString("| server | kubelets | volume reader | CPU | resident memory | from kubelets | from the pod watch | pods replaced | new pod served after | volumes served |\n")
-	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|\n")
+	b.WriteString("| server | kubelets | volume reader | CPU | resident memory | from kubelets | from the pod watch | the same, uncompressed | pods replaced | new pod served after | volumes served |\n")
+	b.WriteString("|---|---|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, s := range all {
 		cell := func(format func(float64) string, value, base float64) string {
 			if s == all[0] {
@@ -203,9 +208,10 @@ func costTable(nodes int, resolution time.Duration, all []*scenario) string {
 			return fmt.Sprintf("%s (%.2f)", format(value), value/base)
 		}
 		base := all[0]
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", s.label(), s.kubelets, yesOrNo(s.reader),
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %s | %.0f | %s | %d |\n", s.label(), s.kubelets, yesOrNo(s.reader),
 			cell(duration, s.cpu, base.cpu), cell(size, float64(s.resident), float64(base.resident)),
-			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes), s.replaced,
+			cell(size, s.kubeletBytes, base.kubeletBytes), cell(size, s.watchBytes, base.watchBytes),
+			cell(size, s.plainWatchBytes, base.plainWatchBytes), s.replaced,
 			cell(duration, float64(s.untilServed), float64(base.untilServed)), s.volumes)
 	}
 	return b.String()
