@@ -132,8 +132,11 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
 		Readers: p.readers, AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
-		MayHaveClaims: func(node string) bool { return !p.pods.hasActivePods() || pods.AnyClaim(node) },
-		Event:         p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
+		MayHaveClaims: func(node string) bool { return !p.pods.hasActivePods() || pods.WithClaims(node) > 0 },
+		CoversClaims: func(node string, disk *store.Disk) bool {
+			return p.pods.hasActivePods() && coversClaims(pods, node, disk)
+		},
+		Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
 	stream := !cfg.OnDemand // A single node's API is in this process, so compression would save nothing.
@@ -202,6 +205,17 @@ func (p *Pipeline) Problems() []health.Problem {
 		Code: health.HistoryNotSaved, Severity: health.Warning, Object: health.Node(p.cfg.HistoryNode), Message: err.Error(),
 		Hint: "make the directory writable, or free disk space",
 	}}
+}
+
+// coversClaims reports whether disk has the volumes of every pod on a node that uses a claim.
+func coversClaims(pods *inventory.Pods, node string, disk *store.Disk) bool {
+	covered := 0
+	for _, reported := range disk.Pods {
+		if len(reported.Volumes) > 0 && pods.Runs(node, reported.Namespace, reported.Name) {
+			covered++
+		}
+	}
+	return covered >= pods.WithClaims(node)
 }
 
 func target(node *corev1.Node, selection inventory.Selection) store.Target {

@@ -70,9 +70,9 @@ func TestModel(t *testing.T) {
 			t.Fatalf("seed %d, %d namespaces kept (-got +want):\n%s", seed, len(pods.namespaces), diff)
 		}
 		for _, node := range []string{"0", "1"} {
-			want := slices.ContainsFunc(slices.Concat(view...), func(o Object) bool { return o.HasClaim && o.Node.Value() == node })
-			if got := pods.AnyClaim(node); got != want {
-				t.Fatalf("seed %d: AnyClaim(%s) = %t, want %t", seed, node, got, want)
+			want := len(slices.DeleteFunc(slices.Concat(view...), func(o Object) bool { return !o.HasClaim || o.Node.Value() != node }))
+			if got := pods.WithClaims(node); got != want {
+				t.Fatalf("seed %d: WithClaims(%s) = %d, want %d", seed, node, got, want)
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func TestVolumesWithClaims(t *testing.T) {
 		for format, p := range map[string]*PartialPod{"protobuf": &fromProto, "JSON": &fromJSON} {
 			var pods Pods
 			pods.Put(p)
-			if got := pods.AnyClaim("n1"); got != test.want {
+			if got := pods.WithClaims("n1") > 0; got != test.want {
 				t.Errorf("%s in %s: got %t, want %t", name, format, got, test.want)
 			}
 		}

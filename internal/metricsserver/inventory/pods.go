@@ -81,11 +81,11 @@ func (p *Pods) AnyRunning(node string) bool {
 	return false
 }
 
-// AnyClaim reports whether a node has a pod with a claim.
-func (p *Pods) AnyClaim(node string) bool {
+// WithClaims returns the number of pods on a node that have a claim.
+func (p *Pods) WithClaims(node string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.claimPods[node] > 0
+	return p.claimPods[node]
 }
 
 // countLocked records that a pod was added (1) or removed (-1).

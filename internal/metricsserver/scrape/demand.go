@@ -33,7 +33,13 @@ func (s *Scraper) AwaitStorage(ctx context.Context, scope store.Scope) {
 // demand for it.
 func (s *Scraper) awaitsSummary(r store.Record) bool {
 	_, hasUsage := r.Snapshot.NodeUsage()
-	return s.cfg.DiskResolution > 0 && hasUsage && r.Status.State == v1alpha1.OK && r.Disk == nil && r.Status.DiskFailure == nil
+	isMissing := r.Disk == nil && r.Status.DiskFailure == nil
+	return s.cfg.DiskResolution > 0 && hasUsage && r.Status.State == v1alpha1.OK && (isMissing || s.needsDeferredSummary(r))
+}
+
+// needsDeferredSummary reports whether a node's Summary was deferred, and a client now reads more than volumes.
+func (s *Scraper) needsDeferredSummary(r store.Record) bool {
+	return !r.DiskDeferred.IsZero() && r.Status.DiskFailure == nil && s.demands(store.AllNodes)
 }
 
 // fetchSummaries visits the demanded nodes without storage usage ahead of their slots.
@@ -48,8 +54,10 @@ func (s *Scraper) fetchSummaries() {
 	}
 }
 
-func (s *Scraper) hasDemand(node string) bool {
-	return s.cfg.AlwaysDemand || time.Since(s.cfg.Store.Demanded(s.scopeOf(node))) < store.DemandPeriod
+func (s *Scraper) hasDemand(node string) bool { return s.demands(s.scopeOf(node)) }
+
+func (s *Scraper) demands(scope store.Scope) bool {
+	return s.cfg.AlwaysDemand || time.Since(s.cfg.Store.Demanded(scope)) < store.DemandPeriod
 }
 
 // scopeOf returns the narrowest scope that includes a node.

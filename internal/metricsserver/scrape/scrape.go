@@ -57,7 +57,8 @@ type Config struct {
 	// is for a single node, since the first visit that ends releases the readers.
 	Readers *notify.Readers
 	// DiskResolution is the period for storage, rounded to a multiple of Resolution; 0 disables it.
-	// Where that takes a Summary, it applies only while there is demand (see store.Store.Demand).
+	// Where that takes a Summary, it applies only while there is demand (see store.Store.Demand), and
+	// the Summary of a node with steady volumes may be deferred (see steady.go).
 	DiskResolution time.Duration
 	// AlwaysDemand applies DiskResolution without demand too.
 	AlwaysDemand bool
@@ -67,6 +68,9 @@ type Config struct {
 	HasPods func(node string) bool
 	// MayHaveClaims reports whether a pod on a node may use a claim; nil means that this is not known.
 	MayHaveClaims func(node string) bool
+	// CoversClaims reports whether disk has the volumes of every pod on a node that uses a claim; nil means
+	// that this is not known.
+	CoversClaims func(node string, disk *store.Disk) bool
 	// Event records an event about a node. It must not block.
 	Event      func(t *store.Target, eventType, reason, message string)
 	Registerer prometheus.Registerer
@@ -107,6 +111,9 @@ func New(cfg Config) *Scraper {
 	}
 	if cfg.MayHaveClaims == nil {
 		cfg.MayHaveClaims = func(string) bool { return true }
+	}
+	if cfg.CoversClaims == nil {
+		cfg.CoversClaims = func(string, *store.Disk) bool { return false }
 	}
 	if cfg.Event == nil {
 		cfg.Event = func(*store.Target, string, string, string) {}

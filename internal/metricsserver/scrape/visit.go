@@ -37,6 +37,8 @@ type carriedState struct {
 	failures int
 	// diskDue is when storage usage is next collected. Zero means as soon as the node has usage.
 	diskDue time.Time
+	// volumes are those of the last Summary.
+	volumes volumeTrends
 	// idleScrapeDue is when a scrape is due even if no client reads. It is zero if no scrape may be skipped.
 	idleScrapeDue time.Time
 	// emptyReports counts the consecutive reports that had no containers while pods were running.
@@ -110,7 +112,12 @@ func (v *visit) scrape(ctx context.Context) time.Time {
 		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
 	case before.Snapshot == nil:
 		return v.schedule.second(v.due, record.Snapshot.Received)
-	case v.summaryIsDue():
+	case !v.summaryIsDue(before):
+		// The visit is complete.
+	case v.mayDeferSummary(before):
+		v.scheduleDisk()
+		v.publish(ctx, store.Record{Status: record.Status, DiskDeferred: v.start}, false)
+	default:
 		v.publish(ctx, v.scrapeSummary(ctx, record), false)
 	}
 	return next
@@ -120,7 +127,9 @@ func (v *visit) diskIsDue() bool { return v.cfg.DiskResolution > 0 && !v.start.B
 
 // summaryIsDue reports whether to fetch the Summary for the node's storage usage and details. It is never true
 // for a node whose reports include storage, because such a report advances diskDue.
-func (v *visit) summaryIsDue() bool { return v.diskIsDue() && !v.skipDisk && v.hasDemand(v.name) }
+func (v *visit) summaryIsDue(last store.Record) bool {
+	return (v.diskIsDue() || v.needsDeferredSummary(last)) && !v.skipDisk && v.hasDemand(v.name)
+}
 
 // scheduleDisk sets when storage is next collected. That is half a period early, because visits do not start
 // exactly on time.
@@ -183,6 +192,7 @@ func (v *visit) scrapeSummary(ctx context.Context, usage store.Record) store.Rec
 	status := usage.Status
 	if err == nil {
 		status.DiskFailure = nil
+		v.volumes = v.volumes.next(disk)
 		return store.Record{Status: status, Snapshot: v.cfg.Store.WithDetails(usage.Snapshot, details), Disk: disk}
 	}
 	status.DiskFailure = asFailure(err)

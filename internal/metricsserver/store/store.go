@@ -69,6 +69,9 @@ type Record struct {
 	Status   v1alpha1.ScrapeStatus
 	Snapshot *Snapshot // may be nil
 	Disk     *Disk     // may be nil
+	// DiskDeferred is when the scraper last chose to keep Disk instead of collecting it again, or zero. The
+	// lifetime of Disk then counts from that time.
+	DiskDeferred time.Time
 }
 
 // New returns an empty Store.
@@ -136,7 +139,7 @@ func (s *Store) current(r Record) Record {
 	if r.Snapshot == nil {
 		r.Status.Points = 0
 	}
-	if r.Disk != nil && time.Since(r.Disk.Received) > s.diskAge() {
+	if r.Disk != nil && time.Since(cmp.Or(r.DiskDeferred, r.Disk.Received)) > s.diskAge() {
 		r.Disk = nil
 	}
 	return r

@@ -78,6 +78,9 @@ func (s *Store) Put(r Record) {
 	if r.Disk != nil {
 		e.Disk = r.Disk
 	}
+	if r.Disk != nil || !r.DiskDeferred.IsZero() {
+		e.DiskDeferred = r.DiskDeferred
+	}
 	e.Disk = s.current(*e).Disk
 	if s.cfg.Observer != nil && (r.Snapshot != nil || r.Disk != nil) {
 		s.cfg.Observer.Stored(r.Status.Name, r.Snapshot, r.Disk)
