@@ -28,8 +28,9 @@ type life struct {
 	event    string
 	replicas int32
 	resource corev1.ResourceName // what the autoscaler reads
+	probe    probe
 	pods     []*lifePod
-	// Each container uses the share loadBefore of its requests, and from loadChange on the share loadAfter.
+	// On average, a container uses the share loadBefore of its requests, and from loadChange on the share loadAfter.
 	loadBefore, loadAfter float64
 	loadChange            time.Duration
 
@@ -38,9 +39,20 @@ type life struct {
 	skew       time.Duration // of the node's clock
 }
 
+// A probe is the kind of a life's readiness probe.
+type probe int
+
+const (
+	noProbe probe = iota
+	awaitsPeaks
+	unrelatedProbe // it ignores the peaks
+	failsUnderLoad // the load rises, and from then on no container becomes ready
+)
+
 type lifePod struct {
 	name             string
 	created, deleted time.Duration
+	bias             float64 // the share by which its load exceeds the average
 	app              []run
 	sidecar          []run // has one run or none
 }
@@ -58,6 +70,7 @@ type lifeGenerator struct {
 	*rand.Rand
 	cpuPeak, memoryPeak time.Duration
 	startup             time.Duration // from a container's start until it is ready
+	readyUntil          time.Duration // no container becomes ready after this
 	hasSidecar          bool
 }
 
@@ -69,12 +82,16 @@ func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.Int
 
 func (g *lifeGenerator) run(created time.Duration) run {
 	started := created + g.upTo(time.Second)
-	return run{created, started, started + g.startup + g.upTo(time.Second), forever, g.cpuPeak, g.memoryPeak}
+	ready := started + g.startup + g.upTo(time.Second)
+	if ready > g.readyUntil {
+		ready = forever
+	}
+	return run{created, started, ready, forever, g.cpuPeak, g.memoryPeak}
 }
 
 // addPod adds a pod whose sidecar, if it has one, starts before its app.
-func (g *lifeGenerator) addPod(l *life, created time.Duration) *lifePod {
-	p := &lifePod{name: fmt.Sprintf("web-%02d", len(l.pods)), created: created, deleted: forever}
+func (g *lifeGenerator) addPod(l *life, created time.Duration, bias float64) *lifePod {
+	p := &lifePod{name: fmt.Sprintf("web-%02d", len(l.pods)), created: created, deleted: forever, bias: bias}
 	pulled := created + g.upTo(5*time.Second)
 	if g.hasSidecar {
 		p.sidecar = []run{{created: pulled, started: pulled, ready: pulled, ended: forever}}
@@ -92,14 +109,14 @@ func (g *lifeGenerator) restart(p *lifePod, at, backoff time.Duration) {
 }
 
 func newLife(random *rand.Rand) *life {
-	g := &lifeGenerator{Rand: random, hasSidecar: random.IntN(3) == 0}
-	g.cpuPeak, g.memoryPeak = g.upTo(30*time.Second), g.upTo(30*time.Second)
-	// There is no readiness probe, one that waits for the peaks, or one that is unrelated to them.
-	g.startup = oneOf(random, 0, max(g.cpuPeak, g.memoryPeak)+g.upTo(5*time.Second), g.upTo(30*time.Second))
+	g := &lifeGenerator{Rand: random, readyUntil: forever, hasSidecar: random.IntN(3) == 0}
+	g.cpuPeak = oneOf(random, g.upTo(3*time.Second), g.upTo(30*time.Second))
+	g.memoryPeak = oneOf(random, g.upTo(30*time.Second), 15*time.Second+g.upTo(10*time.Second), g.upTo(time.Minute))
 	l := &life{
 		event:      oneOf(random, "creation", "rollout", "replacement", "restart", "crash loop"),
 		replicas:   1 + random.Int32N(5),
 		resource:   oneOf(random, corev1.ResourceCPU, corev1.ResourceMemory),
+		probe:      oneOf(random, noProbe, noProbe, awaitsPeaks, awaitsPeaks, unrelatedProbe, failsUnderLoad),
 		loadChange: g.upTo(time.Minute),
 		resolution: oneOf(random, 15*time.Second, 15*time.Second, 15*time.Second, time.Minute),
 		sampling:   oneOf(random, 0, 10*time.Second+g.upTo(10*time.Second)),
@@ -108,25 +125,38 @@ func newLife(random *rand.Rand) *life {
 	// The first load needs exactly the replicas that there are.
 	l.loadBefore = targetShare * (1 - (0.1+0.8*random.Float64())/float64(l.replicas))
 	l.loadAfter = oneOf(random, l.loadBefore, l.loadBefore, 2.3*targetShare, 0.3*l.loadBefore)
+	switch l.probe {
+	case noProbe:
+		// A container is ready as soon as it runs.
+	case awaitsPeaks:
+		g.startup = max(g.cpuPeak, g.memoryPeak) + g.upTo(5*time.Second)
+	case unrelatedProbe:
+		g.startup = g.upTo(30 * time.Second)
+	case failsUnderLoad:
+		l.loadAfter, l.loadChange = 2.3*targetShare, g.upTo(10*time.Second)
+		g.startup, g.readyUntil = g.upTo(30*time.Second), l.loadChange
+	}
 
 	// The autoscaler treats a pod differently in its first five minutes.
 	created := oneOf(random, -time.Hour, -2*time.Minute)
 	if l.event == "creation" {
 		created = 0
 	}
-	for range l.replicas {
-		g.addPod(l, created)
+	// The load is spread unevenly. The biases add up to zero, and a successor has the bias of its pod.
+	imbalance := 0.4 * random.Float64()
+	for i := range l.replicas {
+		g.addPod(l, created, imbalance*(float64(2*i+1)/float64(l.replicas)-1))
 	}
 	switch some := l.pods[:1+random.IntN(len(l.pods))]; l.event {
 	case "rollout":
 		var at time.Duration
 		for _, old := range l.pods {
-			at = g.addPod(l, at).app[0].ready
+			at = g.addPod(l, at, old.bias).app[0].ready
 			old.deleted = at
 		}
 	case "replacement":
 		l.pods[0].deleted = 0
-		g.addPod(l, 0)
+		g.addPod(l, 0, l.pods[0].bias)
 	case "restart":
 		for _, p := range some {
 			g.restart(p, g.upTo(10*time.Second), oneOf(random, 0, 10*time.Second, 80*time.Second))
@@ -176,14 +206,15 @@ func (l *life) report(zero time.Time, at time.Duration) *store.Report {
 		sampled := first + (at - first).Truncate(l.sampling)
 		age := sampled - r.started
 		sinceChange := min(max(sampled-l.loadChange, 0), age)
-		load := l.loadBefore
+		before, after := l.loadBefore*(1+p.bias), l.loadAfter*(1+p.bias)
+		load := before
 		if sinceChange > 0 {
-			load = l.loadAfter
+			load = after
 		}
 		if age < r.memoryPeak {
 			load += 2
 		}
-		cpu := cpuRequest * (l.loadBefore*(age-sinceChange).Seconds() + l.loadAfter*sinceChange.Seconds())
+		cpu := cpuRequest * (before*(age-sinceChange).Seconds() + after*sinceChange.Seconds())
 		report.Containers = append(report.Containers, store.ContainerSample{
 			ContainerRef: store.ContainerRef{Namespace: "shop", Pod: p.name, Name: name},
 			Sample: store.Sample{
