@@ -22,7 +22,7 @@ func (s store) criContainer(id, name string) string {
 }
 
 // restoreExit is an interceptor that reports the true exit status of a container that has ended while containerd
-// was down. A Job that has succeeded would otherwise run again.
+// was down. A Job would otherwise run again.
 func (c Config) restoreExit(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if err := invoke(ctx, method, req, reply, conn, opts...); err != nil {
 		return err
@@ -48,10 +48,8 @@ func (c Config) restoreExit(ctx context.Context, method string, req, reply any, 
 	if json.Unmarshal(data, &saved) != nil {
 		return nil // It has not started, or has ended with its shim or the host.
 	}
-	if mayHaveMissedStart && saved.Status != 0 {
-		return nil // The status may be that of a failed start.
-	}
 
+	// The saved status may be that of a failed start. That ends the container too, and its restart policy decides.
 	status.State = runtimeapi.ContainerState_CONTAINER_EXITED
 	status.StartedAt = cmp.Or(status.StartedAt, status.CreatedAt)
 	status.FinishedAt = saved.Timestamp.UnixNano()

@@ -20,7 +20,7 @@ func TestExitWhileContainerdIsDown(t *testing.T) {
 	h, stop := run(t, cfg)
 	n := dialAsKubelet(t, h)
 	containers := map[string]string{}
-	for _, name := range []string{"succeeds", "fails", "start-missed", "runs"} {
+	for _, name := range []string{"succeeds", "fails", "start-missed", "start-missed-fails", "runs"} {
 		_, containers[name], _ = n.pod(name, nil, "serve")
 	}
 	for name, id := range containers {
@@ -38,7 +38,10 @@ func TestExitWhileContainerdIsDown(t *testing.T) {
 		awaitExit(t, pid)
 	}
 	killContainerd()
-	for name, signal := range map[string]syscall.Signal{"succeeds": syscall.SIGTERM, "fails": syscall.SIGKILL, "start-missed": syscall.SIGTERM} {
+	for name, signal := range map[string]syscall.Signal{
+		"succeeds": syscall.SIGTERM, "fails": syscall.SIGKILL,
+		"start-missed": syscall.SIGTERM, "start-missed-fails": syscall.SIGKILL,
+	} {
 		pid, _ := initOf(t, cfg, containers[name])
 		testkit.Must(t, syscall.Kill(pid, signal))
 		testkit.Eventually(t, "the shim sees the exit", func() error {
@@ -48,14 +51,17 @@ func TestExitWhileContainerdIsDown(t *testing.T) {
 	}
 
 	// containerd records a start only after the process has begun, and can die in between.
-	checkpoint := cfg.store().criContainer(containers["start-missed"], "status")
-	data, err := os.ReadFile(checkpoint)
-	testkit.Must(t, err)
-	testkit.Must(t, os.WriteFile(checkpoint, regexp.MustCompile(`"StartedAt":\d+`).ReplaceAll(data, []byte(`"StartedAt":0`)), 0o600))
+	for _, name := range []string{"start-missed", "start-missed-fails"} {
+		checkpoint := cfg.store().criContainer(containers[name], "status")
+		data, err := os.ReadFile(checkpoint)
+		testkit.Must(t, err)
+		testkit.Must(t, os.WriteFile(checkpoint, regexp.MustCompile(`"StartedAt":\d+`).ReplaceAll(data, []byte(`"StartedAt":0`)), 0o600))
+	}
 
 	want := map[string]string{
 		"succeeds": "CONTAINER_EXITED 0 Completed", "fails": "CONTAINER_EXITED 137 Error",
-		"start-missed": "CONTAINER_EXITED 0 Completed", "runs": "CONTAINER_RUNNING 0 ",
+		"start-missed": "CONTAINER_EXITED 0 Completed", "start-missed-fails": "CONTAINER_EXITED 137 Error",
+		"runs": "CONTAINER_RUNNING 0 ",
 	}
 	restartAndCheck := func(when string) {
 		h, stop := run(t, cfg)
