@@ -22,8 +22,8 @@ func mentionsType(text []byte) bool {
 	return bytes.Contains(text, []byte("apiversion")) && bytes.Contains(text, []byte("kind"))
 }
 
-// IsForeign reports whether data is YAML or JSON for another program, such as a chart's values.
-func IsForeign(data []byte) bool {
+// IsForeign reports whether a file is YAML or JSON for another program, such as a chart's values.
+func IsForeign(file string, data []byte) bool {
 	text, err := textfile.Decode(data)
 	if err != nil || len(data) > MaxFileSize {
 		return false
@@ -46,7 +46,8 @@ func IsForeign(data []byte) bool {
 			hasCollection = true
 		}
 	}
-	return hasCollection
+	// Other programs have dialects of JSON, such as one with comments.
+	return hasCollection || isJSONFile(file) && !mentionsType(text)
 }
 
 // resemblesManifest reports whether a document was probably meant for the node. One well-known key among

@@ -27,7 +27,24 @@ func TestIsForeign(t *testing.T) {
 		"a: [":                                   false,
 		"":                                       false,
 	} {
-		if got := IsForeign([]byte(text)); got != want {
+		if got := IsForeign("a.yaml", []byte(text)); got != want {
+			t.Errorf("%q: got %t, want %t", text, got, want)
+		}
+	}
+}
+
+func TestIsForeignJSON(t *testing.T) {
+	for text, want := range map[string]bool{
+		"{\n  // less noise\n  \"logging\": {\"level\": \"info\"}\n}": true,
+		"// settings: see the manual\n{\"a\": 1}":                     true,
+		"/* one\n * two */\n[1, 2,]":                                  true,
+		"{\"a\": 1}\n{\"a\": 2}":                                      true,
+		`{"kind": "build", "cut": [`:                                  true,
+		"{\n  // web\n  \"apiVersion\": \"v1\", \"kind\": \"Pod\"\n}": false,
+		"// web\n{\"apiVersion\": \"v1\", \"kind\": \"Pod\"":          false,
+		`{"kind": "Pod", "spec": {},}`:                                false,
+	} {
+		if got := IsForeign("a.json", []byte(text)); got != want {
 			t.Errorf("%q: got %t, want %t", text, got, want)
 		}
 	}
@@ -39,13 +56,13 @@ func TestLargeDataFileIsNotParsed(t *testing.T) {
 	p := New()
 	var r Result
 	var foreign bool
-	allocations := testing.AllocsPerRun(1, func() { r, foreign = p.Parse("a.json", data), IsForeign(data) })
+	allocations := testing.AllocsPerRun(1, func() { r, foreign = p.Parse("a.json", data), IsForeign("a.json", data) })
 	if !foreign || len(r.Problems) != 1 || allocations > 20 {
 		t.Errorf("got foreign: %t and %v with %v allocations, want a foreign file with one problem and no tree", foreign, r.Problems, allocations)
 	}
 
 	large := "kind: ConfigMap\nmetadata: {name: a}\ndata: {rows: '" + rows + "'}\napiVersion: v1\n"
-	if r := p.Parse("a.yaml", []byte(large)); len(r.Documents) != 1 || IsForeign([]byte(large)) {
+	if r := p.Parse("a.yaml", []byte(large)); len(r.Documents) != 1 || IsForeign("a.yaml", []byte(large)) {
 		t.Errorf("a large manifest is not read: %v", r.Problems)
 	}
 }

@@ -34,7 +34,7 @@ type chunk struct {
 // split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
 // document.
 func split(file string, data []byte) iter.Seq[chunk] {
-	if strings.EqualFold(filepath.Ext(file), ".json") {
+	if isJSONFile(file) {
 		return slices.Values([]chunk{{data: data, isJSON: true}})
 	}
 	startsWithBracket := bytes.IndexAny(bytes.TrimSpace(data), "{[") == 0
@@ -57,6 +57,8 @@ func split(file string, data []byte) iter.Seq[chunk] {
 		yield(chunk{data: data[start:], line: startLine})
 	}
 }
+
+func isJSONFile(file string) bool { return strings.EqualFold(filepath.Ext(file), ".json") }
 
 func hasSeparator(data []byte) bool {
 	for line := range bytes.Lines(data) {

@@ -330,7 +330,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 
 	parsed := w.parser.Parse(name, data)
 	f := w.checked(parsed, data)
-	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && manifest.IsForeign(data)
+	f.foreign = w.recursive && len(parsed.Documents) == 0 && f.broken() && manifest.IsForeign(name, data)
 	if f.awaitsHost() {
 		delete(w.cache, name)
 	} else {
