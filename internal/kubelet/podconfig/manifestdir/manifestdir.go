@@ -21,6 +21,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -340,17 +341,26 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 	return wait
 }
 
-// isGoneFromParent reports whether a path, or the target of that symlink, is missing from a directory that exists.
-// A missing parent may be a disk that is not mounted.
+// isGoneFromParent reports whether a path, or any target in its chain of symlinks, is missing from a directory that
+// exists. A missing parent may be a disk that is not mounted.
 func isGoneFromParent(path string) bool {
-	if target, err := os.Readlink(path); err == nil && filepath.IsAbs(target) {
+	const maxSymlinks = 40 // as in Linux
+	for range maxSymlinks + 1 {
+		// The path is not cleaned, because ".." after a symlink is the parent of its target.
+		parent, name := filepath.Split(strings.TrimRight(path, "/"))
+		if _, err := os.Stat(parent + "."); err != nil {
+			return false
+		}
+		target, err := os.Readlink(parent + name)
+		if err != nil {
+			return errors.Is(err, fs.ErrNotExist)
+		}
 		path = target
-	} else if err == nil {
-		path = filepath.Join(filepath.Dir(path), target)
+		if !filepath.IsAbs(target) {
+			path = parent + target
+		}
 	}
-	_, errPath := os.Lstat(path)
-	_, errParent := os.Stat(filepath.Dir(filepath.Clean(path)))
-	return errors.Is(errPath, fs.ErrNotExist) && errParent == nil
+	return false
 }
 
 // report logs new and resolved problems.

@@ -399,6 +399,28 @@ func TestOptionalDirectoryAfterRestart(t *testing.T) {
 	}
 }
 
+func TestIsGoneFromParent(t *testing.T) {
+	root := t.TempDir()
+	testkit.Must(t, os.MkdirAll(filepath.Join(root, "disk", "etc"), 0o755))
+	for link, target := range map[string]string{
+		"first": "second", "second": filepath.Join(root, "third") + "/", "third": "renamed",
+		"etc": "disk/etc", "disk/etc/up": "../etc", "disk/etc/up-renamed": "../first",
+		"far": "unmounted", "unmounted": "mount/manifests",
+		"loop": "loop",
+	} {
+		testkit.Must(t, os.Symlink(target, filepath.Join(root, link)))
+	}
+	for path, want := range map[string]bool{
+		"renamed": true, "third": true, "first": true, "first/": true, "etc/renamed": true, "etc/up-renamed": true,
+		"disk": false, "etc": false, "etc/up": false, "loop": false,
+		"mount/manifests": false, "far": false, "first/manifests": false,
+	} {
+		if got := isGoneFromParent(root + "/" + path); got != want {
+			t.Errorf("%s: got %t, want %t", path, got, want)
+		}
+	}
+}
+
 func TestSingleFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "etc")
 	path := filepath.Join(dir, "pod")
