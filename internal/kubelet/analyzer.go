@@ -114,12 +114,12 @@ func (g *podGroup) beingRemoved() (pods []*v1.Pod) {
 }
 
 // volumePaths provides the paths of both filesystem and block volumes.
-type volumePaths struct{ manager *volumemanager.Manager }
+type volumePaths struct{ *volumemanager.Manager }
 
 // Paths returns the host paths of a pod's volumes, by volume name.
 func (p volumePaths) Paths(uid types.UID) map[string]string {
-	paths := p.manager.Paths(uid)
-	for name, device := range p.manager.Devices(uid) {
+	paths := p.Manager.Paths(uid)
+	for name, device := range p.Devices(uid) {
 		paths[name] = device.Path
 	}
 	return paths

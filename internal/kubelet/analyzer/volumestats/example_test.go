@@ -23,6 +23,8 @@ type host struct {
 	nfsUp        chan struct{}
 }
 
+func (*host) IsLost(types.UID, string) bool { return false }
+
 func (*host) Paths(types.UID) map[string]string {
 	return map[string]string{"archive": "/mnt/nfs", "scratch": "/var/scratch"}
 }

@@ -45,6 +45,8 @@ type volumeDirs map[string]string
 
 func (f volumeDirs) Paths(types.UID) map[string]string { return f }
 
+func (volumeDirs) IsLost(types.UID, string) bool { return false }
+
 // When a real filesystem hangs, its volume keeps its stats, marked stale, with one attempt in
 // flight. Neither other volumes nor shutdown wait for it.
 func TestRealHang(t *testing.T) {

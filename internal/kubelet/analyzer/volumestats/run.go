@@ -3,6 +3,7 @@ package volumestats
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"time"
 
@@ -21,7 +22,10 @@ const (
 	cancelFactor = 10
 )
 
-var errTimeout = errors.New("measurement timed out")
+var (
+	errTimeout = errors.New("measurement timed out")
+	errLost    = fmt.Errorf("the volume is not mounted: %w", fs.ErrNotExist)
+)
 
 // Run measures volumes until ctx is done. It does not wait for hung measurements.
 func (a *Analyzer) Run(ctx context.Context) error {
@@ -102,11 +106,12 @@ func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 			default:
 				v.measuring = true
 				v.requested = false
+				key := volumeKey{pod.UID, name}
 				if a.inFlight[v.path] == nil { // otherwise the volume shares another pod's attempt
-					a.startLocked(ctx, v.path)
+					a.startLocked(ctx, key, v.path)
 					runAgainBy(now.Add(a.cfg.Timeout))
 				}
-				a.inFlight[v.path].volumes = append(a.inFlight[v.path].volumes, volumeKey{pod.UID, name})
+				a.inFlight[v.path].volumes = append(a.inFlight[v.path].volumes, key)
 			}
 		}
 	}
@@ -200,18 +205,30 @@ func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 
 // startLocked measures a volume in a goroutine that is never waited for, because the call may never
 // return.
-func (a *Analyzer) startLocked(ctx context.Context, path string) {
+func (a *Analyzer) startLocked(ctx context.Context, key volumeKey, path string) {
 	measureCtx, cancel := context.WithTimeout(ctx, cancelFactor*a.cfg.Timeout)
 	a.inFlight[path] = &attempt{cancel: cancel, started: time.Now()}
 	go func() {
 		defer cancel()
 		started := time.Now()
-		usage, err := a.cfg.Measurer.Measure(measureCtx, path)
+		usage, err := a.measure(measureCtx, key, path)
 		select {
 		case a.done <- result{path, usage, err, time.Since(started)}:
 		case <-ctx.Done(): // Run has returned
 		}
 	}()
+}
+
+// measure measures a volume only while it is mounted, because its mount point would look like an empty volume.
+func (a *Analyzer) measure(ctx context.Context, key volumeKey, path string) (podvolumes.Usage, error) {
+	if a.cfg.Paths.IsLost(key.uid, key.name) {
+		return podvolumes.Usage{}, errLost
+	}
+	usage, err := a.cfg.Measurer.Measure(ctx, path)
+	if a.cfg.Paths.IsLost(key.uid, key.name) { // A walk may have waited for its turn.
+		return podvolumes.Usage{}, errLost
+	}
+	return usage, err
 }
 
 // markTimedOutLocked fails the in-flight measurements of the volumes at path.

@@ -33,10 +33,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// paths locates mounted volumes. It must not block.
+// paths locates mounted volumes.
 type paths interface {
-	// Paths returns the host path of each mounted volume of a pod, by volume name.
+	// Paths returns the host path of each mounted volume of a pod, by volume name. It must not block.
 	Paths(uid types.UID) map[string]string
+	// IsLost reports whether a volume has been unmounted from the path that Paths returned. It is called concurrently.
+	IsLost(uid types.UID, volume string) bool
 }
 
 // measurer measures one volume. It is called concurrently, and a call may hang regardless of its

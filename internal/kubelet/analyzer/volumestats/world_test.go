@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type world struct {
 	mu       sync.Mutex // guards the fields below
 	pods     []*v1.Pod
-	hidden   map[string]bool          // paths that are not mounted yet
+	hidden   map[string]bool          // paths that are not mounted
 	same     string                   // if set, the path of every volume
 	hang     map[string]chan struct{} // paths whose measurement blocks until the channel is closed
 	fail     map[string]error
@@ -80,6 +80,12 @@ func (w *world) Paths(uid types.UID) map[string]string {
 		}
 	}
 	return paths
+}
+
+func (w *world) IsLost(uid types.UID, volume string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.hidden[fmt.Sprintf("/%s/%s", uid, volume)]
 }
 
 func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, error) {

@@ -45,6 +45,8 @@ func startWalked(t *testing.T, claimBytes int64, walkTime map[string]time.Durati
 	return n
 }
 
+func (*walkedNode) IsLost(types.UID, string) bool { return false }
+
 func (*walkedNode) Paths(types.UID) map[string]string {
 	return map[string]string{"v": "v", "data": "data"}
 }

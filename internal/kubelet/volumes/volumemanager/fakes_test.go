@@ -34,6 +34,7 @@ type disk struct {
 	mu         sync.Mutex
 	volumes    map[string]string // path → content
 	parts      map[string]bool   // bound subPaths
+	unmounted  map[string]bool   // paths that are only an empty mount point
 	pods       map[types.UID]bool
 	log        []string
 	fail       map[string]error         // by operation and volume, such as "setUp data"
@@ -45,7 +46,7 @@ type disk struct {
 }
 
 func newDisk() *disk {
-	return &disk{volumes: map[string]string{}, parts: map[string]bool{}, pods: map[types.UID]bool{}, fail: map[string]error{}, hang: map[string]chan struct{}{}, working: map[types.UID]int{}}
+	return &disk{volumes: map[string]string{}, parts: map[string]bool{}, unmounted: map[string]bool{}, pods: map[types.UID]bool{}, fail: map[string]error{}, hang: map[string]chan struct{}{}, working: map[types.UID]int{}}
 }
 
 // begin records an operation and applies any injected failure or hang.
@@ -93,6 +94,7 @@ func (d *disk) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	}
 	p := path(v.PodUID, v.ID)
 	d.volumes[p] = strings.Join(content, " ")
+	delete(d.unmounted, p)
 	return p, nil
 }
 
@@ -109,7 +111,17 @@ func (d *disk) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	return err
 }
 
-func (*disk) Mounted(types.UID, podvolumes.ID) bool { return true }
+func (d *disk) Mounted(uid types.UID, id podvolumes.ID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !d.unmounted[path(uid, id)]
+}
+
+func (d *disk) unmount(path string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.unmounted[path] = true
+}
 
 func (d *disk) Grow(_ context.Context, v *podvolumes.Volume) error {
 	end, err := d.begin("grow", v.PodUID, v.Name)
@@ -146,7 +158,7 @@ func (d *disk) Found(context.Context) ([]podvolumes.Found, error) {
 		if id.Kind == podvolumes.Local {
 			name, pv = "disk", id.Dir
 		}
-		found = append(found, podvolumes.Found{PodUID: types.UID(parts[2]), ID: id, Path: p, Name: name, Complete: id.Kind.UsableOffline(), PV: pv})
+		found = append(found, podvolumes.Found{PodUID: types.UID(parts[2]), ID: id, Path: p, Name: name, Complete: id.Kind.UsableOffline() && !d.unmounted[p], PV: pv})
 	}
 	return found, nil
 }

@@ -202,7 +202,7 @@ func (m *Manager) applySequence(ctx context.Context, st *podState, want intent, 
 		if !m.hasIntent(st, want) {
 			return // the desired state has changed
 		}
-		if s.op == grow && (m.cfg.Grower == nil || !m.isSetUp(st, s.id)) {
+		if s.op == grow && (m.cfg.Grower == nil || !m.isVerified(st, s.id)) {
 			continue // A failed setUp has reported its own error.
 		}
 		start := time.Now()
@@ -334,7 +334,7 @@ func (m *Manager) update(st *podState, id podvolumes.ID, change func(volumeState
 	st.volumes[id] = change(st.volumes[id])
 }
 
-func (m *Manager) isSetUp(st *podState, id podvolumes.ID) bool {
+func (m *Manager) isVerified(st *podState, id podvolumes.ID) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return st.volumes[id].verified

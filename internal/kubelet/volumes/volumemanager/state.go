@@ -90,6 +90,9 @@ type volumeState struct {
 	hostPath *podvolumes.Volume  // the volume as it was set up, if it is a hostPath or local; see CheckHostPath
 }
 
+// isSetUp reports whether the volume's path has its data. A directory that was merely found on disk may be an empty mount point.
+func (v volumeState) isSetUp() bool { return v.verified || v.complete }
+
 // A phase is a state in the diagram of podState.
 type phase string
 

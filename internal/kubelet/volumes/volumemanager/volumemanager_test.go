@@ -224,6 +224,36 @@ func TestRestart(t *testing.T) {
 	})
 }
 
+// The empty mount point of a volume is neither mounted into a container nor measured.
+func TestUnmountedVolumeHasNoPath(t *testing.T) {
+	d := newDisk()
+	run(t, d, func(t *testing.T, w *world) {
+		pod := podOf("a", claim("disk"))
+		w.mount(pod)
+		d.unmount(w.Paths("a")["disk"])
+		if !w.IsLost("a", "disk") {
+			t.Error("the unmounted volume is not lost")
+		}
+
+		w.restart()
+		d.setFail("setUp disk", errors.New("no such device"))
+		if err := w.mountWithin(pod, time.Minute); err == nil {
+			t.Fatal("the volume was mounted without its disk")
+		}
+		if got := w.Paths("a"); len(got) != 0 {
+			t.Errorf("without the disk: got paths %v, want none", got)
+		}
+
+		d.setFail("setUp disk", nil)
+		if err := w.mountWithin(pod, 5*time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		if got := w.Paths("a"); len(got) != 1 || w.IsLost("a", "disk") {
+			t.Errorf("with the disk: got paths %v and lost: %t, want one path", got, w.IsLost("a", "disk"))
+		}
+	})
+}
+
 func TestUnmountAfterRestart(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {

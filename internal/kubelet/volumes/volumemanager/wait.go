@@ -216,19 +216,33 @@ func (m *Manager) Problems() []health.Problem {
 	return problems
 }
 
-// Paths returns the host path of each mounted filesystem volume of a pod, by volume name.
+// Paths returns the host path of each set-up filesystem volume of a pod, by volume name.
 func (m *Manager) Paths(uid types.UID) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	paths := map[string]string{}
 	if st := m.mu.pods[uid]; st != nil {
 		for name, id := range st.names {
-			if v, ok := st.volumes[id]; ok && v.path != "" && !id.Block {
+			if v := st.volumes[id]; v.isSetUp() && !id.Block {
 				paths[name] = v.path
 			}
 		}
 	}
 	return paths
+}
+
+// IsLost reports whether a volume that a pod still has is no longer at its path, because it was unmounted.
+func (m *Manager) IsLost(uid types.UID, volume string) bool {
+	var id podvolumes.ID
+	var have volumeState
+	var exists bool
+	m.mu.Lock()
+	if st := m.mu.pods[uid]; st != nil {
+		id = st.names[volume]
+		have, exists = st.volumes[id]
+	}
+	m.mu.Unlock()
+	return exists && (!have.isSetUp() || have.mounted && !m.cfg.Mounts.Mounted(uid, id))
 }
 
 // ReadOnly reports whether a pod's volume is read-only as a whole. Some runtimes remount such a
@@ -286,7 +300,7 @@ func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 	devices := map[string]podvolumes.Device{}
 	if st := m.mu.pods[uid]; st != nil {
 		for name, id := range st.names {
-			if v, ok := st.volumes[id]; ok && v.path != "" && id.Block {
+			if v := st.volumes[id]; v.isSetUp() && id.Block {
 				devices[name] = podvolumes.Device{Path: v.path, ReadOnly: v.readOnly}
 			}
 		}
