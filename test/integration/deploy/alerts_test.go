@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -20,19 +21,32 @@ func TestAlerts(t *testing.T) {
 		metricsServer:              ",metrics.enabled=true,serviceMonitor.storageTokenSecret=token",
 	} {
 		t.Run(chart, func(t *testing.T) {
-			var rule struct {
-				Spec map[string]any `json:"spec"`
-			}
 			manifest := render(t, template+chart+" --show-only=templates/prometheusrule.yaml"+
 				" --set=fullnameOverride=own,serviceMonitor.enabled=true,prometheusRule.enabled=true"+values)
-			testkit.Must(t, yaml.Unmarshal([]byte(manifest), &rule))
-			rules, err := yaml.Marshal(rule.Spec)
-			testkit.Must(t, err)
-
-			dir := t.TempDir()
-			testkit.WriteFile(t, filepath.Join(dir, "rules.yaml"), string(rules))
-			testkit.WriteFile(t, filepath.Join(dir, "test.yaml"), testdata(t, "alerts/"+chart+".yaml"))
-			render(t, "promtool test rules "+filepath.Join(dir, "test.yaml"))
+			checkAlerts(t, manifest, chart)
 		})
 	}
+}
+
+func TestKubeletAlerts(t *testing.T) {
+	testenv.Need(t, "promtool")
+	manifest, err := os.ReadFile("../../../examples/monitoring/kubelet-alerts.yaml")
+	testkit.Must(t, err)
+	checkAlerts(t, string(manifest), "kubelet")
+}
+
+// checkAlerts evaluates a PrometheusRule against the series in testdata/alerts/NAME.yaml.
+func checkAlerts(t *testing.T, manifest, name string) {
+	t.Helper()
+	var rule struct {
+		Spec map[string]any `json:"spec"`
+	}
+	testkit.Must(t, yaml.Unmarshal([]byte(manifest), &rule))
+	rules, err := yaml.Marshal(rule.Spec)
+	testkit.Must(t, err)
+
+	dir := t.TempDir()
+	testkit.WriteFile(t, filepath.Join(dir, "rules.yaml"), string(rules))
+	testkit.WriteFile(t, filepath.Join(dir, "test.yaml"), testdata(t, "alerts/"+name+".yaml"))
+	render(t, "promtool test rules "+filepath.Join(dir, "test.yaml"))
 }
