@@ -27,6 +27,12 @@ type Pending struct {
 	Generation int64
 }
 
+// IsEvaluation reports whether a condition is the scheduler's statement that a deferred resize fits. The scheduler
+// of Kubernetes 1.38 preempts no pod for a resize while that condition is there, and the kubelet must remove it.
+func IsEvaluation(c v1.PodCondition) bool {
+	return c.Type == "SchedulerEvaluationCompleted" && c.Reason == "DeferredPodResize"
+}
+
 // Progress describes a resize that is allocated but not yet applied to the containers.
 type Progress struct {
 	Error string // why the resize is stalled; empty if it is not

@@ -37,6 +37,9 @@ const (
 // the corresponding event.
 const Evicted = "Evicted"
 
+// OutOf, followed by the name of a resource, is the reason of a pod that does not fit on the node.
+const OutOf = "OutOf"
+
 // Other reasons of pods that the node terminated or rejected.
 const (
 	Terminated = "Terminated" // the node is shutting down

@@ -15,10 +15,10 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podclaims"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 const (
-	reasonOutOf           = "OutOf" // followed by the name of the insufficient resource
 	reasonNodeAffinity    = "NodeAffinity"
 	reasonTaintToleration = "TaintToleration"
 )
@@ -103,7 +103,7 @@ func checkCapacity(name v1.ResourceName, request, used, capacity int64) *Rejecti
 		return nil
 	}
 	return &Rejection{
-		Reason:  reasonOutOf + string(name),
+		Reason:  reason.OutOf + string(name),
 		Message: fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, request, used, capacity),
 	}
 }

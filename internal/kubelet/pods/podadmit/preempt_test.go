@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // sized builds a pod from "name class cpu memory", such as "web burst 500m 64Mi". The QoS class is
@@ -86,7 +88,7 @@ func TestAdmitOrPreempt(t *testing.T) {
 				got = rejection.Reason + ": " + rejection.Message
 			}
 			if preemption != nil {
-				if rejection == nil || !strings.HasPrefix(rejection.Reason, reasonOutOf) {
+				if rejection == nil || !strings.HasPrefix(rejection.Reason, reason.OutOf) {
 					t.Errorf("interim rejection: %v", rejection)
 				}
 				var names []string

@@ -8,6 +8,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
@@ -51,9 +52,9 @@ func RecheckStaleNode(refresh func() <-chan struct{}, next Handler) Handler {
 }
 
 // dependsOnNodeEdits reports whether a rejection concerns parts of the Node that other clients write.
-func dependsOnNodeEdits(reason string) bool {
-	extendedResource := strings.HasPrefix(reason, reasonOutOf) && strings.Contains(reason, "/")
-	return extendedResource || reason == reasonNodeAffinity || reason == reasonTaintToleration
+func dependsOnNodeEdits(why string) bool {
+	extendedResource := strings.HasPrefix(why, reason.OutOf) && strings.Contains(why, "/")
+	return extendedResource || why == reasonNodeAffinity || why == reasonTaintToleration
 }
 
 func closed(c <-chan struct{}) bool {

@@ -130,6 +130,9 @@ type entry struct {
 	progress     *allocation.Progress // a resize in progress; nil if none
 	killReason   *KillReason          // nil unless the node kills the pod
 
+	// wrongEvaluation means that the next patch removes the scheduler's evaluation, although the resize is still deferred.
+	wrongEvaluation bool
+
 	rejected  bool // not admitted, so observations are ignored
 	finished  bool // the node has cleaned the pod up
 	reusedUID bool // the UID had finished and runs again, so the API's status does not apply
@@ -257,6 +260,16 @@ func (m *Manager) SetPending(wanted *v1.Pod, pending *allocation.Pending) {
 	}
 	if e.pending != nil {
 		e.resizeTarget = wanted
+	}
+}
+
+// RemoveEvaluation removes the scheduler's evaluation of a deferred resize; see [allocation.IsEvaluation].
+func (m *Manager) RemoveEvaluation(uid types.UID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if e := m.entries[uid]; e != nil {
+		e.wrongEvaluation = true
+		m.markDirtyLocked(e)
 	}
 }
 

@@ -372,6 +372,48 @@ func TestResizeInAPI(t *testing.T) {
 	})
 }
 
+func TestSchedulerEvaluation(t *testing.T) {
+	const evaluation, other = "SchedulerEvaluationCompleted", "example.com/other"
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, pod(v1.RestartPolicyAlways, "a"))
+		defer func() { w.stop() }()
+		p := w.api.get("web")
+		w.Observe(p)
+		set := func(kind v1.PodConditionType) {
+			synctest.Wait()
+			changed := w.api.get("web").DeepCopy()
+			changed.Status.Conditions = append(changed.Status.Conditions, v1.PodCondition{Type: kind, Status: v1.ConditionTrue, Reason: "DeferredPodResize"})
+			w.Observe(w.api.put(changed))
+		}
+		check := func(when string, isEvaluated bool) {
+			t.Helper()
+			synctest.Wait()
+			for kind, want := range map[v1.PodConditionType]bool{evaluation: isEvaluated, other: true} {
+				if _, c := podutil.GetPodCondition(&w.api.get("web").Status, kind); (c != nil) != want {
+					t.Errorf("%s: got %s = %v, want it present: %t", when, kind, c, want)
+				}
+			}
+			w.Observe(w.api.get("web"))
+		}
+
+		wanted := p.DeepCopy()
+		wanted.Spec.Containers[0].Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi")}
+		w.SetPending(wanted, &allocation.Pending{Reason: v1.PodReasonDeferred})
+		w.Report(p, seen("a:running"), nil)
+		synctest.Wait()
+		w.Observe(w.api.get("web"))
+		set(other)
+		set(evaluation)
+		check("while the resize is deferred", true)
+		w.RemoveEvaluation(p.UID)
+		check("after the resize was deferred again", false)
+		set(evaluation)
+		check("after a new evaluation", true)
+		w.Report(wanted, seen("a:running"), nil)
+		check("after the resize", false)
+	})
+}
+
 // TestDroppedFieldIsNotResent checks that other clients' changes to a pod do not each cause a patch
 // of a field that the API server does not store.
 func TestDroppedFieldIsNotResent(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -67,6 +68,8 @@ type job struct {
 	mirror   bool    // api is the mirror of a static pod
 	finished bool    // the node has cleaned the pod up
 
+	wrongEvaluation bool // see entry.wrongEvaluation
+
 	// syncStatus sets the fields below, and complete applies them to the entry.
 	running   bool   // containers may be running
 	gone      bool   // the pod no longer exists in the API
@@ -95,7 +98,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 		m.inFlight++
 		return &job{
 			entry: e, status: *e.status.DeepCopy(), api: e.api, lists: e.lists,
-			mirror: staticpod.IsStatic(e.pod), finished: e.finished, noopPatch: e.noopPatch,
+			mirror: staticpod.IsStatic(e.pod), finished: e.finished, noopPatch: e.noopPatch, wrongEvaluation: e.wrongEvaluation,
 		}, 0
 	}
 	return nil, wait
@@ -148,6 +151,7 @@ func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	if err == nil {
 		e.failures = 0
 		e.retryAt = time.Time{}
+		e.wrongEvaluation = e.wrongEvaluation && !j.wrongEvaluation
 	} else {
 		m.failedLocked(j, err)
 	}
@@ -178,6 +182,9 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 	j.running = m.cfg.CouldHaveRunning(j.entry.uid)
 
 	merged := merge(j.api.Status, j.status, j.running)
+	if j.wrongEvaluation || !isResizeDeferred(&merged) {
+		merged.Conditions = slices.DeleteFunc(merged.Conditions, allocation.IsEvaluation)
+	}
 	patch, err := statusPatch(j.api, merged)
 	if err != nil {
 		return nil, err
@@ -215,6 +222,11 @@ func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 	}
 	j.deleted = true
 	return response, nil
+}
+
+func isResizeDeferred(s *v1.PodStatus) bool {
+	_, pending := podutil.GetPodCondition(s, v1.PodResizePending)
+	return pending != nil && pending.Reason == v1.PodReasonDeferred
 }
 
 // isGone reports whether a request failed because no pod with that name and UID exists.

@@ -302,6 +302,38 @@ func TestDeferredResizeBeforeAReboot(t *testing.T) {
 	})
 }
 
+func TestSchedulerEvaluatesAResizeAgain(t *testing.T) {
+	for why, want := range map[string]int32{"OutOfmemory": 1, "NodeShutdown": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			wantRemovals := func(want int32) {
+				t.Helper()
+				synctest.Wait()
+				if got := w.evaluationsRemoved.Load(); got != want {
+					t.Errorf("%s: got %d removals, want %d", why, got, want)
+				}
+			}
+			w.Deliver(t.Context(), "file", nil)
+			w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("1", "64Mi", 1)})
+			w.wantMemory("64Mi")
+			w.mu.Lock()
+			w.rejections = map[string]string{"db": why}
+			w.mu.Unlock()
+			w.Deliver(t.Context(), "api", []*v1.Pod{wantsMemory("2", "1Gi", 2)})
+			wantRemovals(0)
+
+			evaluated := wantsMemory("3", "1Gi", 2)
+			evaluated.Status.Conditions = []v1.PodCondition{{Type: "SchedulerEvaluationCompleted", Status: v1.ConditionTrue, Reason: "DeferredPodResize"}}
+			w.Deliver(t.Context(), "api", []*v1.Pod{evaluated})
+			wantRemovals(want)
+			time.Sleep(evaluationBackoff - time.Second)
+			wantRemovals(want)
+			time.Sleep(evaluationBackoff / 2)
+			wantRemovals(2 * want)
+		})
+	}
+}
+
 func TestResizePreemptsNoPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -19,11 +20,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
+// evaluationBackoff is the shortest time between two removals of the scheduler's evaluation of one resize. A
+// scheduler that disagrees about the node's free capacity repeats its evaluation immediately.
+const evaluationBackoff = 30 * time.Second
+
 // A resize is an in-place resize that was requested and is not allocated yet.
 type resize struct {
 	wanted  *v1.Pod // the pod as in the API
 	pending allocation.Pending
 	since   time.Time
+	// evaluationRemoved is when the scheduler's evaluation was last removed, or zero.
+	evaluationRemoved time.Time
 }
 
 // problem explains a resize that is deferred or infeasible.
@@ -177,6 +184,13 @@ func (l *Loop) admitResize(uid types.UID, r *resize) {
 		return
 	}
 	l.postponeResize(r, v1.PodReasonDeferred, reason.ResizeDeferred, v.Message)
+
+	// Another pod may have taken the capacity that the scheduler had freed.
+	isWronglyEvaluated := strings.HasPrefix(v.Reason, reason.OutOf) && slices.ContainsFunc(p.Status.Conditions, allocation.IsEvaluation)
+	if isWronglyEvaluated && time.Since(r.evaluationRemoved) >= evaluationBackoff {
+		r.evaluationRemoved = time.Now()
+		l.cfg.Resizes.RemoveEvaluation(uid)
+	}
 }
 
 // postponeResize reports why a resize is not allocated, in the pod's condition and in an event.

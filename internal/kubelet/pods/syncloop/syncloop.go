@@ -84,6 +84,8 @@ type resizes interface {
 	// SetPending records that the pod waits for the resources in wanted. A nil pending means that
 	// the pod has them, or gets them in its next sync.
 	SetPending(wanted *v1.Pod, pending *allocation.Pending)
+	// RemoveEvaluation removes the scheduler's statement that the pod's deferred resize fits.
+	RemoveEvaluation(uid types.UID)
 }
 
 // mirrors is the mirror pod manager. It does not block.
@@ -176,6 +178,8 @@ func (noMirrors) Set(_, _, _ []*v1.Pod, _ bool) {}
 type noResizes struct{}
 
 func (noResizes) SetPending(*v1.Pod, *allocation.Pending) {}
+
+func (noResizes) RemoveEvaluation(types.UID) {}
 
 // A Loop is the sync loop.
 type Loop struct {

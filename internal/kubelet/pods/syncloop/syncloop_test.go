@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +39,8 @@ type world struct {
 	decided  chan struct{}
 	recorder *record.FakeRecorder
 	sweepErr error
+
+	evaluationsRemoved atomic.Int32
 
 	mu               sync.Mutex
 	log              []string
@@ -184,6 +187,8 @@ func (w *world) SetPending(_ *v1.Pod, pending *allocation.Pending) {
 		w.steps = append(w.steps, fmt.Sprintf("%d waits", pending.Generation))
 	}
 }
+
+func (w *world) RemoveEvaluation(types.UID) { w.evaluationsRemoved.Add(1) }
 
 func (w *world) Admit(uid types.UID) { w.record("admit %s", uid) }
 
