@@ -36,7 +36,7 @@ func fileKey(ref *v1.FileKeySelector, read func(volume, path string) ([]byte, er
 // envFileValue returns the value of the first variable named key, and whether there is one.
 //
 // The format is upstream's, a subset of shell syntax: NAME='value'. The value is literal, may span
-// lines, and may be followed by a comment. Whitespace after the equals sign makes the value empty.
+// lines, and may be followed by whitespace and a comment. Without a value before that whitespace, it is empty.
 // Lines after the variable are not parsed.
 func envFileValue(content, key string) (string, bool, error) {
 	lines := strings.Split(content, "\n")
@@ -53,11 +53,13 @@ func envFileValue(content, key string) (string, bool, error) {
 			return "", false, fmt.Errorf("line %d: missing name before the '='", i+1)
 		case strings.TrimRight(name, " \t") != name:
 			return "", false, fmt.Errorf("line %d: whitespace before the '='", i+1)
-		case strings.TrimLeft(rest, " \t") != rest:
+		case rest != "" && endsLine(rest):
 			if name == key {
 				return "", true, nil
 			}
 			continue
+		case strings.TrimLeft(rest, " \t") != rest:
+			return "", false, fmt.Errorf("line %d: whitespace after the '='", i+1)
 		case !strings.HasPrefix(rest, "'"):
 			return "", false, fmt.Errorf("line %d: the value is not in single quotes", i+1)
 		}
@@ -82,8 +84,7 @@ func parseQuoted(lines []string, i int, first string) (value string, last int, e
 		text, after, ok := strings.Cut(rest, "'")
 		out.WriteString(text)
 		if ok {
-			after = strings.TrimLeft(after, " \t")
-			if after != "" && after[0] != '#' {
+			if !endsLine(after) {
 				return "", 0, fmt.Errorf("line %d: unexpected text after the closing quote", at+1)
 			}
 			return out.String(), at, nil
@@ -94,6 +95,13 @@ func parseQuoted(lines []string, i int, first string) (value string, last int, e
 		out.WriteByte('\n')
 		rest = trimCR(lines[at+1])
 	}
+}
+
+// endsLine reports whether the text after a value is only whitespace and a comment. As in a shell, a '#'
+// begins a comment only after whitespace.
+func endsLine(text string) bool {
+	rest := strings.TrimLeft(text, " \t")
+	return rest == "" || rest != text && rest[0] == '#'
 }
 
 // trimCR removes a trailing carriage return from line.
