@@ -20,8 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podconn"
 )
 
-// probeGRPC runs a gRPC probe, which succeeds if the health service reports SERVING. It tries to connect
-// until the timeout.
+// probeGRPC runs a gRPC probe, which succeeds if the health service reports SERVING.
 func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, c *v1.Container, podIP string, timeout time.Duration) (bool, string, error) {
 	addr, err := podconn.Address("", intstr.FromInt32(action.Port), c, podIP)
 	if err != nil {
@@ -45,12 +44,14 @@ func (h *Handler) probeGRPC(ctx context.Context, action *v1.GRPCAction, c *v1.Co
 	if action.Service != nil {
 		service = *action.Service
 	}
-	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.WaitForReady(true))
+	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service})
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return false, "", ctx.Err()
 	case status.Code(err) == codes.DeadlineExceeded && conn.GetState() != connectivity.Ready:
 		return false, fmt.Sprintf("timeout: failed to connect service %q within %v: %s", addr, timeout, status.Convert(err).Message()), nil
+	case status.Code(err) == codes.Unavailable:
+		return false, fmt.Sprintf("error: failed to connect service at %q: %s", addr, status.Convert(err).Message()), nil
 	case err != nil:
 		return false, grpcFailure(err, timeout), nil
 	case resp.GetStatus() != health.HealthCheckResponse_SERVING:

@@ -271,7 +271,7 @@ func TestGRPC(t *testing.T) {
 		{"unknown service", v1.GRPCAction{Port: port, Service: new("x")}, "127.0.0.1", want{output: "error: health rpc probe failed"}},
 		{"no health service", v1.GRPCAction{Port: serveGRPC(t, nil)}, "127.0.0.1", want{output: "does not implement the grpc health protocol"}},
 		{"takes too long", v1.GRPCAction{Port: serveGRPC(t, slowHealth{})}, "127.0.0.1", want{output: "timeout: health rpc did not complete within 1s"}},
-		{"no listener", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "timeout: failed to connect service"}},
+		{"no listener", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "error: failed to connect service at"}},
 		{"TLS", v1.GRPCAction{Port: secure, Mode: new(v1.GRPCProbeModeTLS)}, "127.0.0.1", want{ok: true}},
 		{"no address", v1.GRPCAction{Port: port}, "", want{err: "no address"}},
 	}
