@@ -67,6 +67,14 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 		user.UID = new(int64(0)) // runtimes reject a group without a user
 	}
 
+	// A pod that ran under another kubelet has not passed admission.
+	seccomp := first(sc.SeccompProfile, psc.SeccompProfile)
+	if seccomp != nil {
+		if err := CheckProfileType(seccomp.Type); err != nil {
+			return nil, fmt.Errorf("seccompProfile: %w", err)
+		}
+	}
+
 	out := &runtimeapi.LinuxContainerSecurityContext{
 		Capabilities:             capabilities(sc.Capabilities),
 		Privileged:               isTrue(sc.Privileged),
@@ -78,7 +86,7 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 		SupplementalGroups:       groups,
 		SupplementalGroupsPolicy: policy,
 		NoNewPrivs:               sc.AllowPrivilegeEscalation != nil && !*sc.AllowPrivilegeEscalation,
-		Seccomp:                  n.seccomp(first(sc.SeccompProfile, psc.SeccompProfile)),
+		Seccomp:                  n.seccomp(seccomp),
 		Apparmor:                 apparmor(appArmorProfile(pod, c)),
 		MaskedPaths:              slices.Concat(maskedPaths, n.HiddenPaths),
 		ReadonlyPaths:            slices.Clone(readonlyPaths),
@@ -160,6 +168,17 @@ func namespaces(pod *v1.Pod) *runtimeapi.NamespaceOption {
 		out.Pid = runtimeapi.NamespaceMode_POD
 	}
 	return out
+}
+
+// CheckProfileType returns an error for a type of seccomp or AppArmor profile that a newer API has added. Its
+// container would otherwise run unconfined.
+func CheckProfileType[T v1.SeccompProfileType | v1.AppArmorProfileType](profileType T) error {
+	switch profileType {
+	case "RuntimeDefault", "Localhost", "Unconfined":
+		return nil
+	default:
+		return fmt.Errorf("this version does not know the type %q: use RuntimeDefault or Localhost", profileType)
+	}
 }
 
 func (n *Node) seccomp(p *v1.SeccompProfile) *runtimeapi.SecurityProfile {

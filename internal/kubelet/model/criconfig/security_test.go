@@ -34,3 +34,10 @@ func TestRunAsGroupAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownSeccompTypeIsNotUnconfined(t *testing.T) {
+	pod := &v1.Pod{Spec: v1.PodSpec{SecurityContext: &v1.PodSecurityContext{SeccompProfile: &v1.SeccompProfile{Type: "OCI"}}}}
+	if got, err := new(Node).securityContext(pod, &v1.Container{}, ImageUser{}); err == nil {
+		t.Errorf("got the profile %v, want an error", got.GetSeccomp())
+	}
+}

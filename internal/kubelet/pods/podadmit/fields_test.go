@@ -111,6 +111,38 @@ func TestUnsupportedField(t *testing.T) {
 				s.Containers[0].Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{HTTPGet: &v1.HTTPGetAction{Protocol: new(v1.HTTPProtocolHTTP2)}}}
 			},
 		},
+		"unknown seccomp type of the pod": {
+			change: func(s *v1.PodSpec) {
+				s.SecurityContext = &v1.PodSecurityContext{SeccompProfile: &v1.SeccompProfile{Type: "OCI"}}
+			},
+			want: `spec.securityContext.seccompProfile: this version does not know the type "OCI"`,
+		},
+		"unknown seccomp type of an init container": {
+			change: func(s *v1.PodSpec) {
+				s.InitContainers = []v1.Container{{SecurityContext: &v1.SecurityContext{SeccompProfile: &v1.SeccompProfile{Type: "OCI"}}}}
+			},
+			want: "spec.initContainers[0].securityContext.seccompProfile: ",
+		},
+		"unknown AppArmor type": {
+			change: func(s *v1.PodSpec) {
+				s.Containers[1].SecurityContext = &v1.SecurityContext{AppArmorProfile: &v1.AppArmorProfile{Type: "OCI"}}
+			},
+			want: "spec.containers[1].securityContext.appArmorProfile: ",
+		},
+		"known limits": {
+			change: func(s *v1.PodSpec) {
+				s.Resources = &v1.ResourceRequirements{Limits: v1.ResourceList{"cpu": {}, "memory": {}, "hugepages-2Mi": {}}}
+				s.Containers[0].Resources.Limits = v1.ResourceList{"cpu": {}, "ephemeral-storage": {}, "example.com/gpu": {}}
+			},
+		},
+		"unknown limit of the pod": {
+			change: func(s *v1.PodSpec) { s.Resources = &v1.ResourceRequirements{Limits: v1.ResourceList{"pids": {}}} },
+			want:   `spec.resources.limits: this version cannot limit "pids"`,
+		},
+		"unknown limit of a container": {
+			change: func(s *v1.PodSpec) { s.Containers[1].Resources.Limits = v1.ResourceList{"memory": {}, "swap": {}} },
+			want:   `spec.containers[1].resources.limits: this version cannot limit "swap"`,
+		},
 		"user namespace": {change: func(s *v1.PodSpec) { s.HostUsers = new(false) }},
 		"host's users":   {change: func(s *v1.PodSpec) { s.HostUsers = new(true) }},
 		"runtime class":  {change: func(s *v1.PodSpec) { s.RuntimeClassName = new("gvisor") }},

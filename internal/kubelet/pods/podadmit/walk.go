@@ -74,6 +74,9 @@ func check(value reflect.Value, path, key string) *FieldError {
 	if r.unsupported {
 		return &FieldError{Path: path, Why: "this version does not support it"}
 	}
+	if err := unknownValue(value.Interface(), path, key); err != nil {
+		return err
+	}
 	if r.whole {
 		return nil
 	}
