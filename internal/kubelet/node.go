@@ -22,7 +22,13 @@ type nodeGroup struct {
 }
 
 // declaredFeatures lists, sorted, the upstream node features (KEP-5328) that this kubelet supports.
-var declaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers", "RestartAllContainersOnContainerExits"}
+var declaredFeatures = []string{
+	"DRAOptionalNodeOperations",
+	"InPlacePodLevelResourcesVerticalScaling",
+	"InPlacePodVerticalScalingInitContainers",
+	"InPlacePodVerticalScalingMemoryBackedVolumes",
+	"RestartAllContainersOnContainerExits",
+}
 
 func newNodeGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *podGroup, reclaim *reclaimGroup) *nodeGroup {
 	shutdown := nodeshutdown.New(nodeshutdown.Config{

@@ -102,6 +102,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Volumes:          lockAwareVolumes{volumes.manager, podFreezer},
 		Cgroups:          resources.podCgroups,
 		Devices:          devices,
+		ResizeMemory:     volumes.inTree.ResizeMemory,
 		PrepareClaims:    resources.claims.Prepare,
 		WaitDrained:      e.WaitDrained,
 		Users:            userns.New(userns.Config{Dir: e.Dir, PerPod: e.UserIDsPerPod}),

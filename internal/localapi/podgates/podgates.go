@@ -31,6 +31,8 @@ func Set() error {
 		string(features.EmptyDirVolumeMode):          true,
 		string(features.GRPCContainerProbeTLS):       true,
 		string(features.H2CContainerProbe):           true,
+
+		string(features.InPlacePodVerticalScalingMemoryBackedVolumes): true,
 	})
 }
 

@@ -40,7 +40,8 @@ type Progress struct {
 	Generation int64
 }
 
-// Preserve returns pod with the resources of started, an earlier version of the same pod.
+// Preserve returns pod with the resources of started, an earlier version of the same pod. The sizeLimit of an
+// emptyDir counts as a resource, here and in [Differs].
 func Preserve(pod, started *v1.Pod) *v1.Pod {
 	if !Differs(pod, started) {
 		return pod
@@ -49,6 +50,9 @@ func Preserve(pod, started *v1.Pod) *v1.Pod {
 	p.Spec.Resources = started.Spec.Resources
 	p.Spec.InitContainers = withResourcesOf(pod.Spec.InitContainers, started.Spec.InitContainers)
 	p.Spec.Containers = withResourcesOf(pod.Spec.Containers, started.Spec.Containers)
+	if sizeLimitsDiffer(pod, started) {
+		p.Spec.Volumes = started.Spec.Volumes // Nothing else in a pod's volumes can change.
+	}
 	return &p
 }
 
@@ -66,7 +70,18 @@ func withResourcesOf(containers, started []v1.Container) []v1.Container {
 // Differs reports whether two versions of a pod request different resources.
 func Differs(a, b *v1.Pod) bool {
 	return !equality.Semantic.DeepEqual(a.Spec.Resources, b.Spec.Resources) ||
-		differ(a.Spec.InitContainers, b.Spec.InitContainers) || differ(a.Spec.Containers, b.Spec.Containers)
+		differ(a.Spec.InitContainers, b.Spec.InitContainers) || differ(a.Spec.Containers, b.Spec.Containers) ||
+		sizeLimitsDiffer(a, b)
+}
+
+func sizeLimitsDiffer(a, b *v1.Pod) bool {
+	for i := range min(len(a.Spec.Volumes), len(b.Spec.Volumes)) {
+		x, y := a.Spec.Volumes[i].EmptyDir, b.Spec.Volumes[i].EmptyDir
+		if x != nil && y != nil && !equality.Semantic.DeepEqual(x.SizeLimit, y.SizeLimit) {
+			return true
+		}
+	}
+	return false
 }
 
 func differ(a, b []v1.Container) bool {

@@ -74,3 +74,22 @@ func TestFromStatusWithoutPodLevelResources(t *testing.T) {
 		t.Errorf("got the pod-level resources %+v", got.Spec.Resources)
 	}
 }
+
+func TestSizeLimitIsAResource(t *testing.T) {
+	with := func(limit *resource.Quantity) *v1.Pod {
+		source := v1.VolumeSource{EmptyDir: &v1.EmptyDirVolumeSource{Medium: v1.StorageMediumMemory, SizeLimit: limit}}
+		return &v1.Pod{Spec: v1.PodSpec{Volumes: []v1.Volume{{Name: "shm", VolumeSource: source}}}}
+	}
+	started := with(new(resource.MustParse("1Gi")))
+	if Differs(with(new(resource.MustParse("1024Mi"))), started) {
+		t.Error("the same size in another unit differs")
+	}
+	for name, resized := range map[string]*v1.Pod{"raised": with(new(resource.MustParse("2Gi"))), "removed": with(nil)} {
+		if !Differs(resized, started) {
+			t.Errorf("a %s limit is no resize", name)
+		}
+		if Differs(Preserve(resized, started), started) {
+			t.Errorf("a %s limit applies before it is allocated", name)
+		}
+	}
+}

@@ -5,10 +5,10 @@ import (
 	"k8s.io/component-helpers/resource"
 )
 
-// memorySize returns the size in bytes of a memory-backed emptyDir, or 0 for other media. As
+// MemorySize returns the size in bytes of a memory-backed emptyDir, or 0 for other media. As
 // upstream, it is the smallest of the sizeLimit, the pod's memory limit and the node's allocatable
 // memory.
-func memorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.ResourceList) int64 {
+func MemorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.ResourceList) int64 {
 	if source.Medium != v1.StorageMediumMemory {
 		return 0
 	}

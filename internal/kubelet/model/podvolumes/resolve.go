@@ -80,7 +80,7 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 		out.Mode = v.EmptyDir.Mode
 		out.Propagated = propagated(pod, v.Name)
 		out.OwnUsers = pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers
-		out.SizeLimit = memorySize(pod, v.EmptyDir, host.Allocatable)
+		out.SizeLimit = MemorySize(pod, v.EmptyDir, host.Allocatable)
 		if limit := DiskLimit(v); limit != nil {
 			out.SizeLimit = limit.Value()
 		}

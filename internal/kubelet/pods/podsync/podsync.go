@@ -280,6 +280,8 @@ type Config struct {
 	HostPorts hostPorts
 	// Devices provides the devices allocated to containers. Optional.
 	Devices hostDevices
+	// ResizeMemory gives a mounted emptyDir in memory a size in bytes. Optional.
+	ResizeMemory func(uid types.UID, volume string, size int64) error
 	// PrepareClaims prepares a pod's ResourceClaims. It is called before each new sandbox. Optional.
 	PrepareClaims func(context.Context, *v1.Pod) error
 	// WaitDrained blocks, for a bounded time, while Services send new connections to an address. Optional.
@@ -334,6 +336,9 @@ func (c Config) withDefaults() Config {
 		c.Devices = noDevices{}
 	}
 
+	if c.ResizeMemory == nil {
+		c.ResizeMemory = func(types.UID, string, int64) error { return nil }
+	}
 	if c.PrepareClaims == nil {
 		c.PrepareClaims = func(context.Context, *v1.Pod) error { return nil }
 	}
@@ -411,6 +416,8 @@ type podState struct {
 	progress  *allocation.Progress                           // the resize in progress
 	reported  *allocation.Progress                           // the progress last reported
 	sizes     map[string]*runtimeapi.LinuxContainerResources // by container ID: the resources that this process set
+
+	memorySizes map[string]int64 // by volume name: the bytes that this process set for an emptyDir in memory
 }
 
 // New returns a Syncer.

@@ -283,7 +283,7 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	return nil
 }
 
-// resizeAll resizes the containers, and then shrinks the pod's cgroup. It changes nothing if a new limit would
+// resizeAll resizes the volumes in memory and the containers, and then shrinks the pod's cgroup. It changes nothing if a new limit would
 // trigger the OOM killer.
 func (r *run) resizeAll(ctx context.Context, all []resize) error {
 	lowersPodLimit, err := r.s.cfg.Cgroups.CheckMemoryLimit(r.pod)
@@ -295,6 +295,9 @@ func (r *run) resizeAll(ctx context.Context, all []resize) error {
 		return fmt.Errorf("cannot decrease memory limits: %w", err)
 	}
 
+	if err := r.resizeVolumes(); err != nil {
+		return err
+	}
 	for _, z := range all {
 		if err := r.s.cfg.Runtime.UpdateResources(ctx, z.id, z.runtimeUpdate()); err != nil {
 			return err
