@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os/exec"
 	"os/user"
 	"strconv"
@@ -15,6 +16,9 @@ import (
 // owner is the user whose subordinate IDs are allocated to pods, if it exists, as in the upstream
 // kubelet.
 const owner = "kubelet"
+
+// invalidID is the last 32-bit ID, which the kernel does not map.
+const invalidID = math.MaxUint32
 
 // hostRange returns the IDs that the host sets aside for pods. It uses getsubids, which supports
 // every source of subordinate IDs. Without that tool or the user, pods may use all IDs but the
@@ -49,11 +53,10 @@ func hostRange(ctx context.Context, perPod uint32) (criconfig.UserIDs, error) {
 	return parseSubIDs(string(users))
 }
 
-// allBut returns all 32-bit IDs except the first perPod, rounded down to a multiple of perPod.
+// allBut returns all IDs except the first perPod, rounded down to a multiple of perPod.
 func allBut(perPod uint32) criconfig.UserIDs {
-	const all = 1 << 32
-	slots := (all - uint64(perPod)) / uint64(perPod)
-	return criconfig.UserIDs{First: perPod, Count: uint32(slots) * perPod}
+	slots := (invalidID - perPod) / perPod
+	return criconfig.UserIDs{First: perPod, Count: slots * perPod}
 }
 
 // parseSubIDs parses the output of getsubids, which must be the single line "0: kubelet FIRST

@@ -143,6 +143,9 @@ func (u *Users) allocated() ([]criconfig.UserIDs, error) {
 func free(host criconfig.UserIDs, perPod uint32, allocated []criconfig.UserIDs) (criconfig.UserIDs, bool) {
 	for slot := range host.Count / perPod {
 		ids := criconfig.UserIDs{First: host.First + slot*perPod, Count: perPod}
+		if uint64(ids.First)+uint64(perPod) > invalidID {
+			break // /etc/subuid may list the last range too
+		}
 		if !slices.ContainsFunc(allocated, func(other criconfig.UserIDs) bool { return overlap(ids, other) }) {
 			return ids, true
 		}

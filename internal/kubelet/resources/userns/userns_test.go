@@ -151,9 +151,21 @@ func TestHost(t *testing.T) {
 	}
 	for _, perPod := range []uint32{Unit, 3 * Unit} {
 		got := allBut(perPod)
-		if end := uint64(got.First) + uint64(got.Count); got.First != perPod || end > math.MaxUint32+1 || end < math.MaxUint32-uint64(perPod) {
+		if end := uint64(got.First) + uint64(got.Count); got.First != perPod || end > math.MaxUint32 || end < math.MaxUint32-uint64(perPod) {
 			t.Errorf("%d for each: got %v", perPod, got)
 		}
+	}
+}
+
+func TestLastRangeIsNotAllocated(t *testing.T) {
+	const first = 1<<32 - 2*Unit
+	host := criconfig.UserIDs{First: first, Count: 2 * Unit}
+	ids, ok := free(host, Unit, nil)
+	if !ok || ids.First != first {
+		t.Fatalf("got %v, %t, want the first range", ids, ok)
+	}
+	if ids, ok := free(host, Unit, []criconfig.UserIDs{ids}); ok {
+		t.Errorf("got %v, which the kernel cannot map", ids)
 	}
 }
 
