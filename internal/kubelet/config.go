@@ -241,6 +241,8 @@ type Config struct {
 	// UnsafeSysctls lists the sysctls that pods may set in addition to the safe ones. A trailing *
 	// matches any suffix.
 	UnsafeSysctls []string
+	// DefaultSysctls are set in each new sandbox that has its own namespace for them, unless its pod overrides them.
+	DefaultSysctls map[string]string
 	// LogRotation applies to container logs. The zero value means upstream's defaults.
 	LogRotation logrotate.Policy
 

@@ -56,6 +56,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.CPUPeriod = k.CPUCFSQuotaPeriod.Duration
 	c.SeccompDefault = *k.SeccompDefault
 	c.UnsafeSysctls = k.AllowedUnsafeSysctls
+	c.DefaultSysctls = k.DefaultPodSysctls
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
 		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) // the range is validated
 	}

@@ -242,6 +242,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		CPUSets:              resources.cpus.CPUSets,
 		SeccompDefault:       e.SeccompDefault,
 		SeccompDir:           filepath.Join(e.Dir, "seccomp"),
+		DefaultSysctls:       e.DefaultSysctls,
 		HiddenPaths:          e.host().ThermalThrottle(),
 		ServiceHost:          e.ServiceHost,
 		ServicePort:          e.ServicePort,

@@ -25,11 +25,12 @@ const (
 	GateVolumeHealth = "CSIVolumeHealth"
 )
 
+// earlyFeatures are the gates that are on by default since Kubernetes 1.38, and whose features Holdfast has.
+var earlyFeatures = []string{"DRAOptionalNodeOperations", "DefaultPodSysctls", "InPlacePodVerticalScalingMemoryBackedVolumes"}
+
 // missingFeatures are the gates, off by default, of features that pods would rely on and that
 // Holdfast lacks.
-var missingFeatures = []string{
-	"AllAlpha", "InPlacePodVerticalScalingMemoryBackedVolumes", "QOSReserved", "RuntimeClassInImageCriAPI", "VolumeBindMountOptions",
-}
+var missingFeatures = []string{"AllAlpha", "QOSReserved", "RuntimeClassInImageCriAPI", "VolumeBindMountOptions"}
 
 // removedGates are patterns of the gates that distributions have set and that Kubernetes has since
 // removed.
@@ -55,11 +56,13 @@ func checkGates(k *v1beta1.KubeletConfiguration, reject, warn, reportUnknown rep
 		"RotateKubeletServerCertificate":         k.ServerTLSBootstrap,
 		"GracefulNodeShutdown":                   k.ShutdownGracePeriod.Duration > 0,
 		"GracefulNodeShutdownBasedOnPodPriority": len(k.ShutdownGracePeriodByPodPriority) > 0,
+		"DefaultPodSysctls":                      len(k.DefaultPodSysctls) > 0,
 	}
 	for _, name := range slices.Sorted(maps.Keys(k.FeatureGates)) {
 		field := "featureGates." + name
 		on := k.FeatureGates[name]
 		gate, ok := known[featuregate.Feature(name)]
+		gate.Default = gate.Default || slices.Contains(earlyFeatures, name)
 		isNeeded, governsField := needed[name]
 		switch {
 		case !ok && isRemoved(name):

@@ -232,6 +232,12 @@ func TestRejected(t *testing.T) {
 		"a shutdown":           {fields: "shutdownGracePeriodCriticalPods: 5s\n", want: "5s must not exceed shutdownGracePeriod"},
 		"a reservation":        {fields: "kubeReserved: {gpu: 1}\n", want: "kubeReserved.gpu"},
 		"a reserved thing":     {fields: "kubeReserved: {gpu: \"1\"}\n", want: `kubeReserved: "gpu" cannot be reserved`},
+		"part of a huge page":  {fields: "systemReserved: {hugepages-2Mi: 3Mi}\n", want: "systemReserved: 3Mi of hugepages-2Mi must be a multiple of the page size"},
+		"pages of no size":     {fields: "systemReserved: {hugepages-0: 2Mi}\n", want: `"hugepages-0" cannot be reserved`},
+		"a sysctl of the host": {fields: "defaultPodSysctls: {vm.swappiness: \"1\"}\n", want: `config.yaml:3: defaultPodSysctls: "vm.swappiness" is not known to be namespaced`},
+		"a pattern of sysctls": {fields: "defaultPodSysctls: {net.*: \"1\"}\n", want: `"net.*" is not a name`},
+		"a sysctl twice":       {fields: "defaultPodSysctls: {kernel.sem: a, kernel/sem: b}\n", want: `"kernel.sem" is listed twice`},
+		"sysctls without gate": {fields: "featureGates: {DefaultPodSysctls: false}\ndefaultPodSysctls: {kernel.sem: a}\n", want: "remove the gate or those fields"},
 		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" needs a cgroup: set kubeReservedCgroup`},
 		"a reserved root":      {fields: "enforceNodeAllocatable: [kube-reserved]\nkubeReservedCgroup: /\n", want: "kubeReservedCgroup: the root cgroup cannot be limited"},
 		"user IDs":             {fields: "userNamespaces: {idsPerPod: 1000}\n", want: "1000 must be a multiple of 65536"},
@@ -261,6 +267,17 @@ func TestRejected(t *testing.T) {
 			t.Errorf("got %v, want %q in it", err, want)
 		}
 	})
+}
+
+func TestSettingsOf138(t *testing.T) {
+	l, err := load(t, `
+featureGates: {DefaultPodSysctls: true, InPlacePodVerticalScalingMemoryBackedVolumes: true}
+defaultPodSysctls: {net.ipv4.ip_unprivileged_port_start: "0"}
+systemReserved: {hugepages-2Mi: 4Mi, hugepages-1Gi: "0"}
+`)
+	if err != nil || len(l.Warnings()) > 0 {
+		t.Errorf("got %v and the warnings %q, want neither", err, l.Warnings())
+	}
 }
 
 // TestFlags checks the syntax of upstream's flags.

@@ -32,6 +32,7 @@ const pageGates = `
 | gate | treatment |
 |---|---|
 | at its default | accepted |
+| on: %s | accepted, because they are on in Holdfast and in Kubernetes 1.38 |
 | ` + "`%s: false`" + ` | sets ` + "`imagePullCredentialsVerificationPolicy: NeverVerify`" + ` |
 | ` + "`%s: true`" + ` | also reports the ` + "`VolumeCondition`" + ` in the stats of older CSI drivers |
 | changed although Kubernetes has locked it, or off while a field configures its feature | rejected, as upstream |
@@ -99,7 +100,7 @@ func TestPage(t *testing.T) {
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		fmt.Fprintf(&b, "| %s | %s |\n", code(byReason[reason]), reason)
 	}
-	fmt.Fprintf(&b, pageGates, gatePullRecords, GateVolumeHealth, code(missingFeatures), code(removedGates))
+	fmt.Fprintf(&b, pageGates, code(earlyFeatures), gatePullRecords, GateVolumeHealth, code(missingFeatures), code(removedGates))
 
 	path := filepath.Join("..", "..", "..", "docs", "reference", "kubelet-configuration.md")
 	if *update {

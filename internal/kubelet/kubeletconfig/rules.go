@@ -144,7 +144,7 @@ var rules = []rule{
 	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup", usage: "cgroup on which kube-reserved is enforced"},
 	{field: "enforceNodeAllocatable", flag: "enforce-node-allocatable", usage: "cgroups whose limits are enforced: pods, kube-reserved, system-reserved, or none"},
 	{field: "allowedUnsafeSysctls", flag: "allowed-unsafe-sysctls", usage: "unsafe sysctls that pods may set; a trailing * matches a prefix"},
-	{field: "defaultPodSysctls", rejection: removeIt + "set securityContext.sysctls in the pods"},
+	{field: "defaultPodSysctls"},
 	{field: "volumePluginDir", flag: "volume-plugin-dir", warning: noEffect + "FlexVolume is not supported, and a pod that uses it does not start"},
 	{field: "providerID", flag: "provider-id", usage: "the cloud provider's identifier of this host"},
 	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", usage: "evict as soon as a memory threshold is crossed, not at the next periodic check"},

@@ -14,7 +14,10 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/component-helpers/node/util/sysctl"
 	"k8s.io/kubelet/config/v1beta1"
+	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
+	corevalidation "k8s.io/kubernetes/pkg/apis/core/validation"
 	"k8s.io/utils/cpuset"
 	netutils "k8s.io/utils/net"
 
@@ -49,6 +52,7 @@ func validate(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	validateAddresses(k, report)
 	validatePaths(k, report)
 	validateImages(k, report)
+	validateSysctls(k, report)
 	validateShutdown(k, report)
 	validateTaints(k.RegisterWithTaints, report)
 	validateReserved(k, report)
@@ -238,8 +242,26 @@ func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	}
 	policy := pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist}
 	report.all(policy.Check())
+}
+
+func validateSysctls(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if err := podadmit.CheckSysctls(k.AllowedUnsafeSysctls); err != nil {
 		report("allowedUnsafeSysctls", "%v", err)
+	}
+
+	const field = "defaultPodSysctls"
+	seen := map[string]bool{}
+	for name := range k.DefaultPodSysctls {
+		namespace, normalized, _ := sysctl.GetNamespace(name)
+		switch {
+		case !corevalidation.IsValidSysctlName(name):
+			report(field, "%q is not a name such as net.core.somaxconn", name)
+		case namespace == sysctl.UnknownNamespace:
+			report(field, "%q is not known to be namespaced: set it on the host", name)
+		case seen[normalized]:
+			report(field, "%q is listed twice", normalized)
+		}
+		seen[normalized] = true
 	}
 }
 
@@ -306,13 +328,8 @@ func validateTaints(taints []v1.Taint, report reportFunc) {
 func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for field, amounts := range map[string]map[string]string{"kubeReserved": k.KubeReserved, "systemReserved": k.SystemReserved} {
 		for name, amount := range amounts {
-			switch name {
-			case "cpu", "memory", "ephemeral-storage", "pid":
-			default:
-				report(field, "%q cannot be reserved: cpu, memory, ephemeral-storage and pid can", name)
-			}
-			if q, err := resource.ParseQuantity(amount); err != nil || q.Sign() < 0 {
-				report(field, "%q of %s is not a quantity such as 500m or 1Gi", amount, name)
+			if err := checkReserved(v1.ResourceName(name), amount); err != nil {
+				report(field, "%v", err)
 			}
 		}
 	}
@@ -326,6 +343,25 @@ func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if k.ReservedSystemCPUs != "" && hasCgroup {
 		report("reservedSystemCPUs", "cannot be combined with kubeReservedCgroup or systemReservedCgroup")
 	}
+}
+
+func checkReserved(name v1.ResourceName, amount string) error {
+	q, err := resource.ParseQuantity(amount)
+	if err != nil || q.Sign() < 0 {
+		return fmt.Errorf("%q of %s is not a quantity such as 500m or 1Gi", amount, name)
+	}
+	if slices.Contains([]v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory, v1.ResourceEphemeralStorage, "pid"}, name) {
+		return nil
+	}
+
+	page, err := helper.HugePageSizeFromResourceName(name)
+	switch {
+	case err != nil || page.Sign() <= 0:
+		return fmt.Errorf("%q cannot be reserved: cpu, memory, ephemeral-storage, pid and huge pages such as hugepages-2Mi can", name)
+	case q.Value()%page.Value() != 0:
+		return fmt.Errorf("%s of %s must be a multiple of the page size", amount, name)
+	}
+	return nil
 }
 
 func validateStaticCPUs(k *v1beta1.KubeletConfiguration, report reportFunc) {

@@ -117,7 +117,7 @@ type KubeletSettings struct {
 	MaxPods int32 `json:"maxPods,omitempty"`
 	// PodsPerCore lowers MaxPods on a host with few CPUs. Default 0: no limit.
 	PodsPerCore int32 `json:"podsPerCore,omitempty"`
-	// KubeReserved and SystemReserved are the amounts of cpu, memory, ephemeral-storage and pid that
+	// KubeReserved and SystemReserved are the amounts of cpu, memory, ephemeral-storage, pid and hugepages-SIZE that
 	// pods may not use. Default: none. Their sum must not exceed the host's capacity.
 	KubeReserved   map[string]string `json:"kubeReserved,omitempty"`
 	SystemReserved map[string]string `json:"systemReserved,omitempty"`

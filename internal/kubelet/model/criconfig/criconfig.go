@@ -54,6 +54,9 @@ type Node struct {
 	// profile is missing.
 	SeccompDir string
 
+	// DefaultSysctls apply to each pod that has its own namespace for them, unless the pod sets another value.
+	DefaultSysctls map[string]string
+
 	// HiddenPaths are host-specific paths to mask in addition to the default ones, unless procMount
 	// is Unmasked.
 	HiddenPaths []string

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/node/util/sysctl"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
@@ -42,7 +43,7 @@ func (n *Node) Sandbox(pod *v1.Pod, attempt uint32, cgroupParent string, users *
 	out.Linux = &runtimeapi.LinuxPodSandboxConfig{
 		CgroupParent:    cgroupParent,
 		SecurityContext: sc,
-		Sysctls:         sysctls(pod),
+		Sysctls:         n.sysctls(pod),
 	}
 	out.Linux.Resources, out.Linux.Overhead = n.sandboxResources(pod)
 	var warnings []Warning
@@ -110,10 +111,15 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 	return out, nil
 }
 
-// sysctls returns the pod's sysctls with dots as separators, the form that the runtime validates
-// against the namespaces.
-func sysctls(pod *v1.Pod) map[string]string {
+// sysctls returns the node's default sysctls, overridden by the pod's. They have dots as separators, the form
+// that the runtime validates against the namespaces.
+func (n *Node) sysctls(pod *v1.Pod) map[string]string {
 	out := map[string]string{}
+	for name, value := range n.DefaultSysctls {
+		if namespace, _, _ := sysctl.GetNamespace(name); !SharesWithHost(pod, namespace) {
+			out[SysctlName(name)] = value
+		}
+	}
 	if pod.Spec.SecurityContext == nil {
 		return out
 	}
@@ -121,6 +127,20 @@ func sysctls(pod *v1.Pod) map[string]string {
 		out[SysctlName(s.Name)] = s.Value
 	}
 	return out
+}
+
+// SharesWithHost reports whether a pod uses the host's namespace of a kind, so that a sysctl would change the host.
+func SharesWithHost(pod *v1.Pod, namespace sysctl.Namespace) bool {
+	switch namespace {
+	case sysctl.NetNamespace, sysctl.UTSNamespace:
+		return pod.Spec.HostNetwork
+	case sysctl.IPCNamespace:
+		return pod.Spec.HostIPC
+	case sysctl.UserNamespace:
+		return !UsesUserNamespace(pod)
+	default:
+		return true
+	}
 }
 
 // SysctlName returns a sysctl name with dots as separators. If the first separator is a slash, dots

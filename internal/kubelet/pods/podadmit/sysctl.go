@@ -35,11 +35,6 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if pod.Spec.SecurityContext == nil {
 		return nil
 	}
-	sharedWithHost := map[sysctl.Namespace]bool{
-		sysctl.NetNamespace:  pod.Spec.HostNetwork,
-		sysctl.IPCNamespace:  pod.Spec.HostIPC,
-		sysctl.UserNamespace: !criconfig.UsesUserNamespace(pod),
-	}
 	for _, s := range pod.Spec.SecurityContext.Sysctls {
 		name := criconfig.SysctlName(s.Name)
 		why := ""
@@ -47,7 +42,7 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 		switch {
 		case !listed(safe, name) && !listed(n.UnsafeSysctls, name):
 			why = "not allowlisted: add it to the kubelet's setting allowedUnsafeSysctls"
-		case sharedWithHost[namespace]:
+		case criconfig.SharesWithHost(pod, namespace):
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)
 		}
 		if why != "" {

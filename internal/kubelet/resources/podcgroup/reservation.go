@@ -18,7 +18,7 @@ const pids v1.ResourceName = "pid"
 // A Reservation is the part of the host's resources that pods may not use. It combines
 // kubeReserved, systemReserved, reservedSystemCPUs and enforceNodeAllocatable.
 type Reservation struct {
-	Resources v1.ResourceList // cpu, memory, ephemeral-storage, pid
+	Resources v1.ResourceList // cpu, memory, ephemeral-storage, pid, hugepages-SIZE
 	// Enforced means that the reservation also limits the cgroup of all pods. Otherwise it only reduces
 	// what can be scheduled.
 	Enforced bool
