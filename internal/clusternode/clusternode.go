@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/clusternode/skew"
 	"github.com/holdfast-dev/holdfast/internal/clusternode/utilchains"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifestevents"
 	"github.com/holdfast-dev/holdfast/internal/kube/retryafter"
@@ -60,6 +61,8 @@ type Config struct {
 	Root string
 	// CertDir is the certificate directory. Default: pki in Root.
 	CertDir string
+	// ClientAlgorithm and ServerAlgorithm are the algorithms of new keys for the node's certificates. Optional.
+	ClientAlgorithm, ServerAlgorithm keyalgorithm.Name
 	// LogLinks is the directory that gets a symlink to each container's log, for log shippers.
 	// Optional.
 	LogLinks string

@@ -25,6 +25,8 @@ func (n *Node) openIdentity() (err error) {
 		ServerBootstrap: k.ServerTLSBootstrap && n.cfg.Kubeconfig != "",
 		ServingCert:     k.TLSCertFile,
 		ServingKey:      k.TLSPrivateKeyFile,
+		ClientAlgorithm: n.cfg.ClientAlgorithm,
+		ServerAlgorithm: n.cfg.ServerAlgorithm,
 		Addresses:       func() []v1.NodeAddress { return n.kubelet.Addresses() }, // n.kubelet is set before Run
 		Metrics:         n.metrics,
 		Log:             n.log,

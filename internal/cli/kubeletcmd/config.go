@@ -42,7 +42,7 @@ staticPodURLHeader are not masked.`,
 				return err
 			}
 			printWarnings(cmd, loaded.Warnings())
-			done, err := format.Data(cmd.OutOrStdout(), kubeletconfig.Document(&loaded.Kubelet))
+			done, err := format.Data(cmd.OutOrStdout(), kubeletconfig.Document(&loaded.Kubelet, loaded.Keys))
 			if err == nil && !done {
 				err = fmt.Errorf("-o %s: a configuration is printed as yaml or json", format)
 			}

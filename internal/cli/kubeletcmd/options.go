@@ -44,6 +44,8 @@ func (o *options) load(sources kubeletconfig.Sources) (cfg clusternode.Config, w
 	}
 	cfg = clusternode.Config{
 		Kubelet:         &loaded.Kubelet,
+		ClientAlgorithm: loaded.Keys.Client,
+		ServerAlgorithm: loaded.Keys.Server,
 		Kubeconfig:      o.Kubeconfig,
 		Bootstrap:       o.BootstrapKubeconfig,
 		Root:            absolute(o.RootDir),

@@ -11,6 +11,7 @@
 package certmanager
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -27,6 +28,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
@@ -48,6 +50,9 @@ type Config struct {
 	// ServingCert and ServingKey are PEM files, reloaded when they change. Set both or neither.
 	// With ServerBootstrap they may be missing, and are served until a certificate is issued.
 	ServingCert, ServingKey string
+	// ClientAlgorithm and ServerAlgorithm apply to new keys. Default: ECDSA-P256, but RSA-2048 for a
+	// self-signed certificate.
+	ClientAlgorithm, ServerAlgorithm keyalgorithm.Name
 	// Addresses returns the node's addresses, for its serving certificate. Only Run calls it.
 	Addresses func() []corev1.NodeAddress
 
@@ -223,6 +228,7 @@ func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Ce
 	m := newManager(managerConfig{
 		what:      "client certificate",
 		store:     store,
+		algorithm: i.cfg.ClientAlgorithm,
 		first:     first,
 		renew:     i.cfg.Rotate,
 		signer:    certificatesv1.KubeAPIServerClientKubeletSignerName,
@@ -308,7 +314,7 @@ func (i *Identity) openServing() error {
 		i.serving = func() (*tls.Certificate, error) { return pair.Certificate(), nil }
 		return nil
 	}
-	pair, err := selfSigned(c.Dir, c.Node)
+	pair, err := selfSigned(c.Dir, c.Node, cmp.Or(c.ServerAlgorithm, keyalgorithm.RSA2048))
 	i.serving = func() (*tls.Certificate, error) { return pair, nil }
 	return err
 }
@@ -325,13 +331,14 @@ func (i *Identity) manageServing() error {
 	}
 
 	m := newManager(managerConfig{
-		what:     "serving certificate",
-		store:    NewStore(i.cfg.Dir, "kubelet-server"),
-		first:    first,
-		renew:    true,
-		signer:   certificatesv1.KubeletServingSignerName,
-		usage:    certificatesv1.UsageServerAuth,
-		template: func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
+		what:      "serving certificate",
+		store:     NewStore(i.cfg.Dir, "kubelet-server"),
+		algorithm: i.cfg.ServerAlgorithm,
+		first:     first,
+		renew:     true,
+		signer:    certificatesv1.KubeletServingSignerName,
+		usage:     certificatesv1.UsageServerAuth,
+		template:  func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
 		client: func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return newRequests(i.Client())
 		},

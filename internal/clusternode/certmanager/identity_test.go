@@ -1,6 +1,7 @@
 package certmanager
 
 import (
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"log/slog"
@@ -14,6 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	certutil "k8s.io/client-go/util/cert"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 )
 
 // A nodeDir is a node's files on disk.
@@ -74,7 +78,7 @@ func TestBootstrapResumes(t *testing.T) {
 		if i.client == nil || i.client.valid() {
 			t.Error("no certificate is kept, or one is there before it was issued")
 		}
-		k, err := i.client.store.Key()
+		k, err := i.client.store.Key(keyalgorithm.ECDSAP256)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -190,6 +194,44 @@ func TestSelfSigned(t *testing.T) {
 	info, err := os.Stat(filepath.Join(f.cfg.Dir, "kubelet.key"))
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("its key: %v, %v", info, err)
+	}
+}
+
+func TestKeyAlgorithms(t *testing.T) {
+	for configured, want := range map[keyalgorithm.Name]keyalgorithm.Name{"": keyalgorithm.RSA2048, keyalgorithm.ECDSAP384: keyalgorithm.ECDSAP384} {
+		f := newNodeDir(t)
+		f.kubeconfig(t, "kubelet.conf", "token: abc")
+		f.cfg.ServerAlgorithm = configured
+		i, err := f.open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		cert, err := i.Certificate(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := keyalgorithm.Of(cert.Leaf.PublicKey); got != want {
+			t.Errorf("self-signed with %q: got %s, want %s", configured, got, want)
+		}
+		roots, err := certutil.NewPool(filepath.Join(f.cfg.Dir, "kubelet.crt"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: f.cfg.Node}); err != nil {
+			t.Errorf("a client that trusts the file: %v", err)
+		}
+	}
+
+	// The key of a pending request is replaced if the setting has changed.
+	store := NewStore(t.TempDir(), "kubelet-client")
+	for _, want := range []keyalgorithm.Name{keyalgorithm.ECDSAP256, keyalgorithm.RSA2048} {
+		key, err := store.Key(want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := keyalgorithm.Of(key.Public()); got != want {
+			t.Errorf("pending key: got %s, want %s", got, want)
+		}
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -32,11 +33,12 @@ const (
 
 // managerConfig configures a manager.
 type managerConfig struct {
-	what     string // for messages, such as "client certificate"
-	store    *Store
-	signer   string
-	usage    certificatesv1.KeyUsage // in addition to digital signature
-	template func() *x509.CertificateRequest
+	what      string // for messages, such as "client certificate"
+	store     *Store
+	algorithm keyalgorithm.Name // of new keys; default ECDSA-P256
+	signer    string
+	usage     certificatesv1.KeyUsage // in addition to digital signature
+	template  func() *x509.CertificateRequest
 	// first is an externally provided pair, used until the store has a newer one. Optional.
 	first *tls.Certificate
 	// renew enables requesting a new certificate when the current one is due or does not cover the

@@ -27,6 +27,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/test/fakes/fakewatch"
 )
@@ -262,6 +263,21 @@ func TestFirstCertificate(t *testing.T) {
 		defer stop()
 		if again.get() == nil || !again.get().Leaf.Equal(leaf) || len(w.requests()) != 1 {
 			t.Error("after a restart the certificate is another, or was asked for again")
+		}
+	})
+}
+
+func TestRequestWithRSAKey(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		k := w.manager(nil)
+		k.algorithm = keyalgorithm.RSA2048
+		defer w.start(k)()
+		if usages := w.only().Spec.Usages; !slices.Contains(usages, certificatesv1.UsageKeyEncipherment) {
+			t.Errorf("got usages %v, want key encipherment among them", usages)
+		}
+		w.approve()
+		if got := keyalgorithm.Of(k.get().Leaf.PublicKey); got != k.algorithm {
+			t.Errorf("got a certificate for %s, want %s", got, k.algorithm)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package certmanager
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -21,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -66,7 +68,7 @@ func (m *manager) obtain(ctx context.Context) error {
 	if template == nil {
 		return fmt.Errorf("the %s cannot be requested before the node has an address", m.what)
 	}
-	key, err := m.store.Key()
+	key, err := m.store.Key(cmp.Or(m.algorithm, keyalgorithm.ECDSAP256))
 	if err != nil {
 		return err
 	}
@@ -129,12 +131,17 @@ func (m *manager) request(ctx context.Context, client kubeapi.CertificateSigning
 		return nil, err
 	}
 
+	usages := []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature, m.usage}
+	if isRSA(key) {
+		usages = append(usages, certificatesv1.UsageKeyEncipherment) // as upstream, which approvers expect
+	}
+
 	_, err = client.Create(ctx, &certificatesv1.CertificateSigningRequest{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: certificatesv1.CertificateSigningRequestSpec{
 			Request:    pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}),
 			SignerName: m.signer,
-			Usages:     []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature, m.usage},
+			Usages:     usages,
 		},
 	}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {

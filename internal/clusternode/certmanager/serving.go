@@ -13,8 +13,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	certutil "k8s.io/client-go/util/cert"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
@@ -55,7 +55,7 @@ func servingTemplate(node string, addresses []corev1.NodeAddress) *x509.Certific
 
 // selfSigned returns the pair kubelet.crt and kubelet.key in dir, upstream's names, whoever created
 // it. It generates a self-signed pair if there is none or it expires soon.
-func selfSigned(dir, node string) (*tls.Certificate, error) {
+func selfSigned(dir, node string, algorithm keyalgorithm.Name) (*tls.Certificate, error) {
 	certFile := filepath.Join(dir, "kubelet.crt")
 	keyFile := filepath.Join(dir, "kubelet.key")
 	pair, err := readPair(certFile, keyFile)
@@ -68,7 +68,7 @@ func selfSigned(dir, node string) (*tls.Certificate, error) {
 	if isReadError && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("certificate of the kubelet's API: %w", err)
 	}
-	cert, key, err := certutil.GenerateSelfSignedCertKey(node, nil, nil)
+	cert, key, err := signOwn(node, algorithm)
 	if err != nil {
 		return nil, fmt.Errorf("sign a certificate of the kubelet's API: %w", err)
 	}

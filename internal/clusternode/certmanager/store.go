@@ -2,11 +2,8 @@ package certmanager
 
 import (
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
+	"crypto/rsa"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -19,6 +16,7 @@ import (
 
 	"k8s.io/client-go/util/keyutil"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
@@ -183,33 +181,44 @@ type PendingKey struct {
 
 func (s *Store) keyFile() string { return s.path(s.name + ".key.tmp") }
 
-// Key returns the key of the pending request, or generates one: ECDSA P-256, as upstream. The key
+// Key returns the key of the pending request, or generates one. The key
 // is on disk before Key returns, so that the request can be resumed after a crash.
-func (s *Store) Key() (PendingKey, error) {
+func (s *Store) Key(algorithm keyalgorithm.Name) (PendingKey, error) {
 	data, _, err := regularfile.ReadAll(s.keyFile(), maxSize)
 	if err == nil {
-		// A corrupt key is replaced below.
-		if key, err := parseKey(data); err == nil {
+		// A key that is corrupt, or has another algorithm, is replaced below.
+		if key, err := parseKey(data); err == nil && keyalgorithm.Of(key.Public()) == algorithm {
 			return key, nil
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return PendingKey{}, fmt.Errorf("read the key of a certificate request: %w", err)
 	}
 
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := generateKey(algorithm)
 	if err != nil {
-		return PendingKey{}, fmt.Errorf("generate a key: %w", err)
+		return PendingKey{}, err
 	}
-	der, err := x509.MarshalECPrivateKey(private)
-	if err != nil {
-		return PendingKey{}, fmt.Errorf("encode a key: %w", err)
-	}
-
-	key := PendingKey{private, pem.EncodeToMemory(&pem.Block{Type: keyutil.ECPrivateKeyBlockType, Bytes: der})}
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return PendingKey{}, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	return key, atomicfile.Write(s.keyFile(), key.PEM, 0o600)
+}
+
+func generateKey(algorithm keyalgorithm.Name) (PendingKey, error) {
+	private, err := algorithm.Generate()
+	if err != nil {
+		return PendingKey{}, fmt.Errorf("generate a key: %w", err)
+	}
+	encoded, err := keyutil.MarshalPrivateKeyToPEM(private)
+	if err != nil {
+		return PendingKey{}, fmt.Errorf("encode a key: %w", err)
+	}
+	return PendingKey{private, encoded}, nil
+}
+
+func isRSA(key PendingKey) bool {
+	_, ok := key.Public().(*rsa.PublicKey)
+	return ok
 }
 
 func parseKey(data []byte) (PendingKey, error) {

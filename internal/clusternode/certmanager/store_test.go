@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/keyalgorithm"
 )
 
 // issue returns a self-signed certificate for a key.
@@ -31,7 +33,7 @@ func issue(t *testing.T, key PendingKey, name string) []byte {
 
 func put(t *testing.T, s *Store, name string) {
 	t.Helper()
-	key, err := s.Key()
+	key, err := s.Key(keyalgorithm.ECDSAP256)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,25 +98,25 @@ func TestPut(t *testing.T) {
 // A pending request's key survives restarts.
 func TestKey(t *testing.T) {
 	dir := t.TempDir()
-	first, err := NewStore(dir, "kubelet-client").Key()
+	first, err := NewStore(dir, "kubelet-client").Key(keyalgorithm.ECDSAP256)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := NewStore(dir, "kubelet-client").Key()
+	again, err := NewStore(dir, "kubelet-client").Key(keyalgorithm.ECDSAP256)
 	if err != nil || string(again.PEM) != string(first.PEM) {
 		t.Errorf("another key after a restart, or %v", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "kubelet-client.key.tmp"), []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	next, err := NewStore(dir, "kubelet-client").Key()
+	next, err := NewStore(dir, "kubelet-client").Key(keyalgorithm.ECDSAP256)
 	if err != nil || string(next.PEM) == string(first.PEM) || !strings.Contains(string(next.PEM), "EC PRIVATE KEY") {
 		t.Errorf("after damage: %q, %v", next.PEM, err)
 	}
 	if err := NewStore(dir, "kubelet-client").DropKey(); err != nil {
 		t.Fatal(err)
 	}
-	if other, err := NewStore(dir, "kubelet-client").Key(); err != nil || string(other.PEM) == string(next.PEM) {
+	if other, err := NewStore(dir, "kubelet-client").Key(keyalgorithm.ECDSAP256); err != nil || string(other.PEM) == string(next.PEM) {
 		t.Errorf("the same key after it was dropped, or %v", err)
 	}
 }
@@ -158,11 +160,11 @@ func TestUpstreamDirectory(t *testing.T) {
 func TestErrors(t *testing.T) {
 	dir := t.TempDir()
 	s := NewStore(dir, "kubelet-client")
-	key, err := s.Key()
+	key, err := s.Key(keyalgorithm.ECDSAP256)
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := NewStore(t.TempDir(), "kubelet-client").Key()
+	other, err := NewStore(t.TempDir(), "kubelet-client").Key(keyalgorithm.ECDSAP256)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +173,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("Put of a certificate %s: %v", name, err)
 		}
 	}
-	if again, err := s.Key(); err != nil || string(again.PEM) != string(key.PEM) {
+	if again, err := s.Key(keyalgorithm.ECDSAP256); err != nil || string(again.PEM) != string(key.PEM) {
 		t.Errorf("the key of the request is another, or %v", err)
 	}
 	if err := os.WriteFile(s.CurrentFile(), []byte("half"), 0o600); err != nil {

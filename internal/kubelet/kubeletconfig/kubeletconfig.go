@@ -43,6 +43,7 @@ type Sources struct {
 type Loaded struct {
 	// Kubelet has all defaults applied.
 	Kubelet v1beta1.KubeletConfiguration
+	Keys    KeyAlgorithms
 
 	layers   []layer // later ones win
 	flags    *Flags
@@ -102,14 +103,14 @@ func Load(s Sources) (*Loaded, error) {
 	errs = append(errs, s.Flags.apply(document))
 	errs = append(errs, resolvePaths(document, ".", pathFields...))
 
-	var k v1beta1.KubeletConfiguration
-	if err := convert(document, &k); err != nil {
+	var content fileContent
+	if err := convert(document, &content); err != nil {
 		errs = append(errs, err)
 		return l, errors.Join(errs...)
 	}
 
-	normalize(&k)
-	l.Kubelet = k
+	l.Kubelet, l.Keys = content.KubeletConfiguration, content.KeyAlgorithms
+	normalize(&l.Kubelet)
 	errs = append(errs, l.check())
 	return l, errors.Join(errs...)
 }
@@ -187,30 +188,32 @@ func canonicalIP(text string) string {
 // applyDefaults applies the defaults to a document. mergeDefaultEvictionSettings takes effect only in the
 // main file.
 func applyDefaults(document *map[string]any, isMainFile bool) error {
-	var k v1beta1.KubeletConfiguration
-	if err := convert(*document, &k); err != nil {
+	var content fileContent
+	if err := convert(*document, &content); err != nil {
 		return err
 	}
-	SetDefaults(&k)
+	k := &content.KubeletConfiguration
+	SetDefaults(k)
 	if isMainFile || k.EvictionHard == nil {
-		k.EvictionHard = hardEvictions(&k)
+		k.EvictionHard = hardEvictions(k)
 	}
 	var out map[string]any
-	if err := convert(Document(&k), &out); err != nil {
+	if err := convert(Document(k, content.KeyAlgorithms), &out); err != nil {
 		return err
 	}
 	*document = out
 	return nil
 }
 
-// Document returns k for encoding as a file. Unlike the encoding of k itself, it retains evictionHard and
+// Document returns k and keys for encoding as a file. Unlike the encoding of k itself, it retains evictionHard and
 // enforceNodeAllocatable when they are empty, because empty and absent differ in meaning.
-func Document(k *v1beta1.KubeletConfiguration) any {
+func Document(k *v1beta1.KubeletConfiguration, keys KeyAlgorithms) any {
 	return struct {
 		*v1beta1.KubeletConfiguration `json:",inline"`
+		KeyAlgorithms                 `json:",inline"`
 		EvictionHard                  map[string]string `json:"evictionHard"`
 		EnforceNodeAllocatable        []string          `json:"enforceNodeAllocatable"`
-	}{k, k.EvictionHard, k.EnforceNodeAllocatable}
+	}{k, keys, k.EvictionHard, k.EnforceNodeAllocatable}
 }
 
 // dropIns returns the drop-in files under dir, in path order.
@@ -282,6 +285,7 @@ func (l *Loaded) check() error {
 	dropUnusedEvictions(&l.Kubelet, warn)
 	checkSizes(&l.Kubelet, warn)
 	validate(&l.Kubelet, reject)
+	l.Keys.validate(reject)
 	l.warnings = append(l.warnings, warnings...)
 	slices.Sort(problems)
 	for _, problem := range problems {

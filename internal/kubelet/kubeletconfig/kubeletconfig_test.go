@@ -238,6 +238,7 @@ func TestRejected(t *testing.T) {
 		"a pattern of sysctls": {fields: "defaultPodSysctls: {net.*: \"1\"}\n", want: `"net.*" is not a name`},
 		"a sysctl twice":       {fields: "defaultPodSysctls: {kernel.sem: a, kernel/sem: b}\n", want: `"kernel.sem" is listed twice`},
 		"sysctls without gate": {fields: "featureGates: {DefaultPodSysctls: false}\ndefaultPodSysctls: {kernel.sem: a}\n", want: "remove the gate or those fields"},
+		"a key algorithm":      {fields: "serverCertificateKeyAlgorithm: ML-DSA-65\n", want: `config.yaml:3: serverCertificateKeyAlgorithm: "ML-DSA-65" is not supported: use one of ECDSA-P256,`},
 		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" needs a cgroup: set kubeReservedCgroup`},
 		"a reserved root":      {fields: "enforceNodeAllocatable: [kube-reserved]\nkubeReservedCgroup: /\n", want: "kubeReservedCgroup: the root cgroup cannot be limited"},
 		"user IDs":             {fields: "userNamespaces: {idsPerPod: 1000}\n", want: "1000 must be a multiple of 65536"},
@@ -277,6 +278,16 @@ systemReserved: {hugepages-2Mi: 4Mi, hugepages-1Gi: "0"}
 `)
 	if err != nil || len(l.Warnings()) > 0 {
 		t.Errorf("got %v and the warnings %q, want neither", err, l.Warnings())
+	}
+}
+
+func TestKeyAlgorithms(t *testing.T) {
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "10-server.conf"), head+"serverCertificateKeyAlgorithm: RSA-3072\n")
+	file := write(t, filepath.Join(dir, "config.yaml"), head+"clientCertificateKeyAlgorithm: ECDSA-P384\nserverCertificateKeyAlgorithm: RSA-2048\n")
+	l, err := Load(Sources{File: file, Dir: dir, Strict: true})
+	if want := (KeyAlgorithms{Client: "ECDSA-P384", Server: "RSA-3072"}); err != nil || l.Keys != want {
+		t.Errorf("got %+v, %v, want %+v", l.Keys, err, want)
 	}
 }
 
@@ -327,7 +338,7 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		printed, err := json.Marshal(Document(&first.Kubelet))
+		printed, err := json.Marshal(Document(&first.Kubelet, first.Keys))
 		if err != nil {
 			t.Fatal(err)
 		}

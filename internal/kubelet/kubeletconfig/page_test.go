@@ -66,6 +66,7 @@ func TestPage(t *testing.T) {
 			row(r, "")
 		}
 	}
+	b.WriteString("| `clientCertificateKeyAlgorithm`, `serverCertificateKeyAlgorithm` |  | see [Certificates](../cluster/kubelet.md#certificates) |\n")
 	const noEffect = "has no effect: "
 	b.WriteString("\n## Fields accepted with a warning\n\n| field | flag | default | why it has no effect |\n|---|---|---|---|\n")
 	for _, r := range rules {

@@ -22,7 +22,7 @@ func (l *Loaded) read(file string) (map[string]any, error) {
 		return nil, fmt.Errorf("kubelet configuration: %w", err)
 	}
 	// The file name is omitted, so that the content selects JSON or YAML, as upstream.
-	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration]("", data)
+	settings, problems := manifest.ReadSettings[fileContent]("", data)
 	var errs []error
 	for _, p := range problems {
 		p.File = file
@@ -85,7 +85,7 @@ func decode(written, data []byte, problems []manifest.Problem) (content map[stri
 			return nil, errors.New(manifest.Problem{Field: p.Field, Message: p.Message, Hint: p.Hint}.String())
 		}
 	}
-	return content, convert(content, new(v1beta1.KubeletConfiguration))
+	return content, convert(content, new(fileContent))
 }
 
 var assignment = regexp.MustCompile(`(?m)^\W*(export +)?[A-Z][A-Z0-9_]* *=`)
