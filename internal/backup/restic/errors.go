@@ -126,7 +126,7 @@ type messages struct {
 	// recent has the last messages, at most maxRecent.
 	recent []string
 	fatal  *Error // why the call was aborted
-	// ignored is a failure to list snapshots, after which restic exits with 0.
+	// ignored is a failure to list snapshots, after which restic 0.19 exits with 0.
 	ignored *Error
 }
 

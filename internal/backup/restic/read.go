@@ -7,10 +7,8 @@ import (
 	"io"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -21,71 +19,6 @@ import (
 
 // probeRetries is how often the first request to a repository is repeated.
 const probeRetries = 3
-
-// A Snapshot is an entry of a repository's list.
-type Snapshot struct {
-	ID       string    `json:"id"`
-	Time     time.Time `json:"time"`
-	Hostname string    `json:"hostname"`
-	Paths    []string  `json:"paths"`
-	Tags     []string  `json:"tags"`
-	Excludes []string  `json:"excludes"`
-	// Original is set if the snapshot has got a new ID. After copy and tag it is the first ID, but after
-	// rewrite and repair only the previous ID.
-	Original string `json:"original"`
-	Summary  struct {
-		Bytes int64 `json:"total_bytes_processed"`
-	} `json:"summary"`
-}
-
-// firstTags returns the tags with which the snapshot was stored. For a snapshot that does not record
-// them, such as one of another program, it returns the present tags.
-func (s Snapshot) firstTags() []string {
-	for _, pattern := range s.Excludes {
-		if tags, ok := strings.CutPrefix(pattern, tagsPattern); ok {
-			return strings.Split(tags, ",")
-		}
-	}
-	return s.Tags
-}
-
-var unreadableSnapshotText = regexp.MustCompile(`^Ignoring "(\w+)": `)
-
-// Snapshots lists the snapshots that were stored with a tag, each with the tags that it had then. It also
-// returns the IDs of the snapshots that cannot be read. It fails within seconds if the storage refuses connections.
-func (c *Client) Snapshots(ctx context.Context, tag string) (snapshots []Snapshot, unreadable []string, _ error) {
-	all, unreadable, err := c.allSnapshots(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, s := range all {
-		s.Tags = s.firstTags()
-		if slices.Contains(s.Tags, tag) {
-			snapshots = append(snapshots, s)
-		}
-	}
-	return snapshots, unreadable, nil
-}
-
-func (c *Client) allSnapshots(ctx context.Context) (all []Snapshot, unreadable []string, _ error) {
-	if ids, ok := c.fileIDs(ctx, "snapshots"); ok {
-		if known, ok := c.known.lookUp(ids); ok {
-			return known, nil, nil
-		}
-	}
-
-	list := call{args: []string{"snapshots", "--no-lock", "--json"}, maxRetries: probeRetries}
-	list.observe = func(message string) {
-		if match := unreadableSnapshotText.FindStringSubmatch(message); match != nil {
-			unreadable = append(unreadable, match[1])
-		}
-	}
-	if err := c.output(ctx, list, &all); err != nil {
-		return nil, nil, err
-	}
-	c.known.add(all...)
-	return all, unreadable, nil
-}
 
 // Dump writes a file of a snapshot to w, or a directory as a tar archive.
 func (c *Client) Dump(ctx context.Context, snapshot, path string, w io.Writer) error {
