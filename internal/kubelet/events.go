@@ -2,6 +2,7 @@ package kubelet
 
 import (
 	"context"
+	"fmt"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -9,6 +10,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
 // An eventRecorder sends events to the API. It wraps client-go's broadcaster as a component that
@@ -20,12 +22,21 @@ type eventRecorder struct {
 }
 
 func newEventRecorder(client *kubeapi.Client, node string) *eventRecorder {
-	b := record.NewBroadcaster()
+	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{SpamKeyFunc: rateLimitKey}))
 	return &eventRecorder{
 		EventRecorder: b.NewRecorder(kubeapi.Scheme(), v1.EventSource{Component: "kubelet", Host: node}),
 		broadcaster:   b,
 		client:        client,
 	}
+}
+
+// rateLimitKey names the rate limit that an event counts against. As upstream, each object has one for each type
+// of event, so a crash loop's exits share the limit of its BackOff events. Only the first exit with a cause is apart,
+// because the events of failing probes may have used that limit up.
+func rateLimitKey(e *v1.Event) string {
+	object := e.InvolvedObject
+	isNewCause := e.Reason == reason.ContainerFailed && e.Count == 1
+	return fmt.Sprintf("%s/%s/%s/%s/%s/%t", object.Kind, object.Namespace, object.Name, object.UID, e.Type, isNewCause)
 }
 
 // run sends events until ctx is done. A request that is in flight then is not cancelled.

@@ -36,12 +36,13 @@ func (r markedRuntime) Inspect(ctx context.Context, uid types.UID) (*observed.St
 	return status, nil
 }
 
-// newJournal returns nil unless Config.JournalDir is set.
+// newJournal returns a journal that stores exits only if Config.JournalDir is set.
 func newJournal(e *env, dirs *poddir.Dirs) *journal.Recorder {
-	if e.JournalDir == "" {
-		return nil
+	var store *journal.Store
+	if e.JournalDir != "" {
+		store = journal.NewStore(e.JournalDir, dirs.OpenLog)
 	}
-	return journal.NewRecorder(journal.NewStore(e.JournalDir, dirs.OpenLog), e.logger("journal"))
+	return journal.NewRecorder(store, e.logger("journal"))
 }
 
 // Exits returns the journal of exits, oldest first. The caller must not modify it.

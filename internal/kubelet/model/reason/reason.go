@@ -57,6 +57,7 @@ const (
 	Failed                           = "Failed"
 	Killing                          = "Killing"
 	BackOff                          = "BackOff"
+	ContainerFailed                  = "ContainerFailed" // specific to Holdfast
 	Pulling                          = "Pulling"
 	Pulled                           = "Pulled"
 	PinnedImageLost                  = "PinnedImageLost" // specific to Holdfast

@@ -166,7 +166,7 @@ func (r *run) recordKills(ctx context.Context, acts actions) {
 		return
 	}
 	if status, err := r.s.cfg.Runtime.Inspect(ctx, r.pod.UID); err == nil {
-		r.s.cfg.Journal.Observe(r.pod, status)
+		r.s.observeExits(r.pod, status)
 	}
 }
 

@@ -175,6 +175,9 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 		s.log.Warn("cannot record the signal; an exit with code 0 may count as a success", "podUID", k.podUID, "container", k.name, "err", err)
 	}
 	left := max(time.Until(deadline), minGrace).Round(time.Second)
+	if pod != nil {
+		s.cfg.Journal.Signalling(pod.UID, k.id, left)
+	}
 	if err := s.cfg.Runtime.StopContainer(ctx, k.id, left); err != nil {
 		return fmt.Errorf("stop %s: %w", k.name, err)
 	}

@@ -274,7 +274,7 @@ type Config struct {
 	Pulls Pulls
 	// Probes runs the containers' probes. Optional.
 	Probes probes
-	// Journal records the failed exits of containers. Optional.
+	// Journal finds the causes of failed exits, which then get an event. Optional.
 	Journal *journal.Recorder
 	// HostPorts detects host port conflicts. If nil, all ports count as free.
 	HostPorts hostPorts
@@ -288,7 +288,7 @@ type Config struct {
 	WaitDrained func(context.Context, netip.Addr)
 	// HTTP sends the requests of lifecycle hooks. The default is the client that probes use too.
 	HTTP doer
-	// Metrics registers the image and pod start metrics. Optional.
+	// Metrics registers the metrics of images, pod starts and failed exits. Optional.
 	Metrics prometheus.Registerer
 
 	MountNotice time.Duration // how often a wait for volumes is checked for a reason to report; default 2 s
@@ -390,6 +390,7 @@ type Syncer struct {
 	events        events
 	puller        *puller
 	starts        *startMetrics
+	failedExits   *prometheus.CounterVec
 	crashBackoff  *backoff
 	configBackoff *backoff
 	gate          *succession.Gate // may be nil
@@ -427,6 +428,7 @@ func New(cfg Config) *Syncer {
 		cfg:           cfg,
 		log:           cfg.Log,
 		events:        events{cfg.Recorder},
+		failedExits:   newExitCounter(cfg.Metrics),
 		crashBackoff:  newBackoff(cfg.CrashBackoff, cfg.MaxCrashBackoff, crashReset),
 		configBackoff: newBackoff(firstConfigRetry, maxConfigRetry, crashReset),
 	}

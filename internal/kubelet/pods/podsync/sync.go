@@ -20,7 +20,7 @@ import (
 // Succeeded or Failed. A container that only has to wait, for a backoff or a missing object, is not
 // an error: RetryAt then returns when to call again.
 func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.Status) (terminal bool, err error) {
-	s.cfg.Journal.Observe(pod, status)
+	s.observeExits(pod, status)
 	if err := s.cfg.Dirs.ClearUnusedMarks(status); err != nil { // An agent may have died in the middle of a stop.
 		s.log.Warn("cannot remove the marks of an abandoned stop; a container may run again", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
@@ -123,7 +123,7 @@ func (s *Syncer) mountEvent(pod *v1.Pod, err error) {
 // SyncTerminating stops the pod within grace seconds, or its own grace period if grace is nil. It
 // returns nil only when nothing is running.
 func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error {
-	s.cfg.Journal.Observe(pod, status)
+	s.observeExits(pod, status)
 	reported := s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
 	s.cfg.Journal.Terminating(pod, status, reported)
 	s.cfg.Probes.Terminate(pod.UID)
@@ -148,7 +148,7 @@ func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *obser
 	if after.Running() {
 		return errors.New("a container or sandbox is still running after the pod was stopped")
 	}
-	s.cfg.Journal.Observe(pod, after)
+	s.observeExits(pod, after)
 	s.cfg.Probes.RemovePod(pod.UID)
 	s.cfg.Statuses.Report(pod, after, s.waits(pod.UID))
 	return nil

@@ -3,6 +3,7 @@ package journal
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -82,6 +83,21 @@ func classify(pod *v1.Pod, c *observed.ContainerStatus, r *run, sandboxRuns, out
 	}
 }
 
+// timedOut reports whether the runtime has killed a container at the end of a requested stop.
+func timedOut(c *observed.ContainerStatus, r *run, end ending) bool {
+	return end.by == Request && c.ExitCode == killedCode && !r.killAt.IsZero() && !c.FinishedAt.Before(r.killAt)
+}
+
+// isInStatus reports whether a pod's status in the API shows the exit of a container.
+func isInStatus(pod *v1.Pod, containerID string) bool {
+	isExit := func(t *v1.ContainerStateTerminated) bool {
+		return t != nil && strings.HasSuffix(t.ContainerID, "://"+containerID)
+	}
+	return slices.ContainsFunc(slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses), func(s v1.ContainerStatus) bool {
+		return isExit(s.State.Terminated) || isExit(s.LastTerminationState.Terminated)
+	})
+}
+
 // mayPrecedeSandbox reports whether an exit could be the first sign of a sandbox's death. The runtime then makes
 // up an exit code that a process could have too.
 func mayPrecedeSandbox(c *observed.ContainerStatus, end ending) bool {
@@ -149,12 +165,18 @@ func (e ending) describe(code int32) string {
 		return "ended because its pod's sandbox died"
 	case Runtime:
 		return "could not be started"
+	case StopTimeout:
+		return "was killed because it did not stop within its grace period"
 	default:
-		if signal := signalOf(code); signal != "" {
-			return fmt.Sprintf("exited with code %d (%s)", code, signal)
-		}
-		return fmt.Sprintf("exited with code %d", code)
+		return "exited with " + describeCode(code)
 	}
+}
+
+func describeCode(code int32) string {
+	if signal := signalOf(code); signal != "" {
+		return fmt.Sprintf("code %d (%s)", code, signal)
+	}
+	return fmt.Sprintf("code %d", code)
 }
 
 // NamesExitCode reports whether the [Exit.Cause] of such an ending has the exit code.

@@ -1,5 +1,5 @@
-// Package journal records each failed exit of a container: when it happened, who ended the container, and
-// the end of its log. The records outlive the pod, the kubelet's process and a reboot.
+// Package journal finds the cause of each failed exit of a container. On a standalone node it also records when
+// the exit happened, and the end of its log. The records outlive the pod, the kubelet's process and a reboot.
 //
 // A pod's worker passes each status from the cache to the [Recorder] before it acts, and announces each
 // stop. So the cause of an exit is known while its log still exists. The runtime retains the exits that
@@ -42,7 +42,15 @@ const (
 	// Request is a stop that the owner or a controller has requested, which is no failure. It is recorded
 	// only for its log, if the container was unready or its task unfinished.
 	Request Ender = "request"
+	// StopTimeout is the SIGKILL at the end of a requested stop's grace period. It is reported, but a Store gets
+	// it as a Request, because many programs ignore SIGTERM and lose nothing.
+	StopTimeout Ender = "stopTimeout"
 )
+
+// Failures returns the enders of the exits that [Recorder.Observe] returns.
+func Failures() []Ender {
+	return []Ender{Itself, Signal, Kernel, LivenessProbe, StartupProbe, PostStartHook, Eviction, Deadline, Sandbox, Runtime, StopTimeout}
+}
 
 // An Exit is the end of one run of a container. Its JSON form is the first line of its file.
 type Exit struct {
@@ -114,6 +122,16 @@ func (e Exit) Summary() string {
 	}
 	if e.Detail != "" {
 		text += ": " + e.Detail
+	}
+	return text
+}
+
+// Message describes the exit for an event. It quotes no output of the container, and is the same for each exit of a
+// crash loop, so that the loop has one event.
+func (e Exit) Message() string {
+	text := "Container " + e.Container + " " + e.Cause
+	if !e.EndedBy.NamesExitCode() {
+		text += "; exit " + describeCode(e.ExitCode)
 	}
 	return text
 }

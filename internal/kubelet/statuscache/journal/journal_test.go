@@ -43,6 +43,7 @@ type world struct {
 	pod      *v1.Pod
 	status   observed.Status
 	recorder *Recorder
+	messages []string // of the failures that Observe has returned
 }
 
 // do performs one step of a scenario, which takes a second.
@@ -51,9 +52,20 @@ func (w *world) do(t *testing.T, step string) {
 	verb, arg, _ := strings.Cut(step, ":")
 	switch verb {
 	case "kubelet":
-		w.recorder = NewRecorder(NewStore(w.dir, os.Open), slog.New(slog.DiscardHandler))
+		var store *Store
+		if w.dir != "" {
+			store = NewStore(w.dir, os.Open)
+		}
+		w.recorder = NewRecorder(store, slog.New(slog.DiscardHandler))
 	case "sync":
-		w.recorder.Observe(w.pod, &w.status)
+		for _, e := range w.recorder.Observe(w.pod, &w.status) {
+			w.messages = append(w.messages, strings.TrimPrefix(e.Message(), "Container c "))
+		}
+	case "report":
+		exit := v1.ContainerState{Terminated: &v1.ContainerStateTerminated{ContainerID: "containerd://" + w.status.Containers[0].ID}}
+		w.pod.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", LastTerminationState: exit}}
+	case "signal":
+		w.recorder.Signalling(w.pod.UID, w.status.Containers[0].ID, 30*time.Second)
 	case "wait":
 		time.Sleep(time.Hour)
 	case "start":
@@ -169,6 +181,42 @@ func TestCauses(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestFailuresAreReportedOnce(t *testing.T) {
+	const crashed = "exited with code 1"
+	for name, tc := range map[string]struct{ steps, want string }{
+		"crash loop":                    {"exit:1 sync start exit:1", crashed + " | " + crashed},
+		"crash without a kubelet":       {"exit:1 kubelet", crashed},
+		"in the status before the sync": {"exit:1 report", crashed},
+		"out of memory":                 {"exit:137,OOMKilled", "ran out of memory; exit code 137 (SIGKILL)"},
+		"a probe, after a child's OOM kill": {
+			"oom:/pod/0 stop:livenessProbe signal wait exit:137,OOMKilled", "was killed because its liveness probe failed; exit code 137 (SIGKILL)",
+		},
+		"a hook":                            {"stop:postStartHook exit:143", "was killed because its postStart hook failed; exit code 143 (SIGTERM)"},
+		"a stop times out":                  {"delete terminate signal wait exit:137", "was killed because it did not stop within its grace period; exit code 137 (SIGKILL)"},
+		"a stop with SIGKILL as its signal": {"delete terminate signal exit:137", ""},
+		"rollout":                           {"delete terminate signal exit:143", ""},
+		"rollout of an unready pod":         {"wait delete terminate:unready signal exit:143", ""},
+		"Job succeeds":                      {"job exit:0", ""},
+		"the shim's death is seen late":     {"exit:255 sync sandbox-ends", "exited with code 255"},
+	} {
+		for mode, dir := range map[string]string{"cluster": "", "standalone": t.TempDir()} {
+			t.Run(mode+"/"+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := &world{dir: dir, pod: newPod(t, "name: p")}
+					w.pod.Spec.RestartPolicy = v1.RestartPolicyAlways
+					w.status.Sandboxes = []*runtimeapi.PodSandboxStatus{{Id: "s"}}
+					for step := range strings.FieldsSeq("kubelet start sync " + tc.steps + " sync sync report kubelet sync") {
+						w.do(t, step)
+					}
+					if got := strings.Join(w.messages, " | "); got != tc.want {
+						t.Errorf("got %q, want %q", got, tc.want)
+					}
+				})
+			})
+		}
 	}
 }
 

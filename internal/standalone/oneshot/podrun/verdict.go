@@ -146,7 +146,7 @@ func describeEvent(e *v1.Event) string {
 	switch {
 	case e.Reason == reason.Pulling:
 		return e.Message
-	case e.Reason == reason.Failed: // the status reports it too
+	case e.Reason == reason.Failed, e.Reason == reason.ContainerFailed: // the status reports it too
 	case e.Type == v1.EventTypeWarning:
 		return e.Reason + ": " + e.Message
 	}
