@@ -55,10 +55,13 @@ func CheckDisk(pv *v1.PersistentVolume, recorded, found diskprobe.Identity, read
 	return nil
 }
 
-// Accepts reports whether the annotations of pv say that its claim is to use the device found.
+// Accepts reports whether the annotations of pv say that its claim is to use the device found. A filesystem's UUID does
+// not say that if two devices have it, or had it when the provisioner last saw the disk.
 func Accepts(pv *v1.PersistentVolume, found diskprobe.Identity) bool {
 	uuid, annotated := pv.Annotations[AnnFilesystemUUID]
-	hasFilesystem := annotated && HasNodeFilesystem(pv, found) && uuid == found.FilesystemUUID
+	recorded, _ := RecordedIdentity(pv)
+	isShared := found.SharedFilesystemUUID || recorded.SharedFilesystemUUID && recorded.FilesystemUUID == uuid
+	hasFilesystem := annotated && HasNodeFilesystem(pv, found) && uuid == found.FilesystemUUID && !isShared
 	return hasFilesystem || pv.Annotations[AnnSkipIdentityCheck] == "true"
 }
 

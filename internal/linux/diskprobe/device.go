@@ -62,7 +62,11 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	id.FilesystemUUID, err = readCached(v.media, stat.Rdev, "filesystem UUID", func() (string, error) {
 		return blockdev.FilesystemUUID(blockdev.DirectReader{File: file}, size)
 	})
-	return id, err
+	if err != nil {
+		return Identity{}, err
+	}
+	v.markSharedUUIDs(&id, id.FilesystemUUID)
+	return id, nil
 }
 
 // beginsWithData reports whether a device has anything but zeros where most formats have their header.
@@ -102,7 +106,15 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 				return Identity{}, err
 			}
 		}
-		return v.describeDevice(number), nil
+		id := v.describeDevice(number)
+		if id.hasUniqueSerial() {
+			return id, nil
+		}
+		if uuid := v.filesystemUUID(number); uuid != "" {
+			id.Address = address(blockdev.Whole(number)) // It stands in for the UUID if that is ever copied.
+			v.markSharedUUIDs(&id, uuid)
+		}
+		return id, nil
 	}))
 	return once.(func() (Identity, error))()
 }
@@ -134,7 +146,7 @@ func (v *view) describeDevice(number uint64) Identity {
 
 	if disk != number {
 		id.Disk = disk
-		id.PartitionUUID, _ = readCached(v.media, number, "partition UUID", func() (string, error) { return partitionUUID(disk, number) })
+		id.PartitionUUID = v.partitionUUID(number)
 	}
 	return id
 }
@@ -147,17 +159,6 @@ func sequence(disk uint64) string {
 		return fmt.Sprint("sysfs-", stat.Ino)
 	}
 	return seq
-}
-
-// partitionUUID returns "" if the disk cannot be opened or its partition table has no UUID.
-func partitionUUID(disk, partition uint64) (string, error) {
-	file := openNumber(disk)
-	if file == nil {
-		return "", nil
-	}
-	defer file.Close()
-	index, _ := strconv.Atoi(attribute(partition, "partition"))
-	return blockdev.PartitionUUID(blockdev.DirectReader{File: file}, deviceSize(disk), index)
 }
 
 // loopSerial identifies the backing file of a loop device, or returns "" if the file is not

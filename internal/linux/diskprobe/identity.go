@@ -34,9 +34,14 @@ type Identity struct {
 	SharedSerial  bool   `json:"sharedSerial,omitempty"`
 	Start         string `json:"start,omitempty"` // the first sector of a partition
 	PartitionUUID string `json:"partitionUUID,omitempty"`
+	// SharedPartitionUUID and SharedFilesystemUUID indicate that another device of the host has the same UUID, as after
+	// a partition table or a disk was copied. They are set only without a unique Serial.
+	SharedPartitionUUID  bool `json:"sharedPartitionUUID,omitempty"`
+	SharedFilesystemUUID bool `json:"sharedFilesystemUUID,omitempty"`
 
-	// Address is, for Block, where the disk is attached: its position on the bus, the name and inode of a loop
-	// device's file, or a device-mapper name. It outlasts a reboot, but another disk can take it.
+	// Address is where the disk is attached: its position on the bus, the name and inode of a loop device's file, or
+	// a device-mapper name. It outlasts a reboot, but another disk can take it. A Filesystem has it only without a
+	// unique Serial.
 	Address string `json:"address,omitempty"`
 	// HasData indicates that the device's first bytes are not all zero. It is set only without a unique Serial.
 	HasData bool `json:"hasData,omitempty"`
@@ -79,7 +84,7 @@ func (id Identity) Compare(now Identity) Match {
 // That permits no write, but is reason enough to withhold the volume from others.
 func (id Identity) Resembles(now Identity) bool {
 	match := id.Compare(now)
-	return match == Same || match == Unknown && agree(id.FilesystemUUID, now.FilesystemUUID) && !conflict(id.Serial, now.Serial)
+	return match == Same || match == Unknown && id.provesFilesystem(now) && !conflict(id.Serial, now.Serial)
 }
 
 // InPlace reports whether now is a device at the recorded address, and nothing else tells whether it is the
@@ -90,10 +95,11 @@ func (id Identity) InPlace(now Identity) bool {
 	return agree(id.Address, now.Address) && id.MayBe(now) && !hasLostData && !hasLostFilesystem
 }
 
-// MayBe reports whether now is a device that is neither proven to be the recorded device, nor has another serial
-// number, nor is too small.
+// MayBe reports whether now is a device, or a mount of one, that is neither proven to be the recorded volume, nor has
+// another serial number, nor is too small.
 func (id Identity) MayBe(now Identity) bool {
-	return id.Kind == Block && id.Compare(now) == Unknown && !conflict(id.Serial, now.Serial) && now.Size >= id.Size
+	isDevice := id.Kind == Block || id.Address != ""
+	return isDevice && id.Compare(now) == Unknown && !conflict(id.Serial, now.Serial) && now.Size >= id.Size
 }
 
 // MayBeOn reports whether a wipe of other could erase the recorded volume, for all that the identities show.
@@ -110,15 +116,35 @@ func (id Identity) MayBeOn(other Identity) bool {
 
 // SurvivesReboot reports whether a device can be recognized after a reboot, whatever a tenant writes to it.
 func (id Identity) SurvivesReboot() bool {
-	return id.hasUniqueSerial() || id.PartitionUUID != "" || id.Address != ""
+	return id.hasUniqueSerial() || id.PartitionUUID != "" && !id.SharedPartitionUUID || id.Address != ""
 }
 
 func (id Identity) hasUniqueSerial() bool { return id.Serial != "" && !id.SharedSerial }
+
+// provesSerial, provesPartition and provesFilesystem report whether both identities have that identifier, and no
+// second device had it at either time.
+func (id Identity) provesSerial(now Identity) bool {
+	return agree(id.Serial, now.Serial) && !id.SharedSerial && !now.SharedSerial
+}
+
+func (id Identity) provesPartition(now Identity) bool {
+	return agree(id.PartitionUUID, now.PartitionUUID) && !id.SharedPartitionUUID && !now.SharedPartitionUUID
+}
+
+func (id Identity) provesFilesystem(now Identity) bool {
+	return agree(id.FilesystemUUID, now.FilesystemUUID) && !id.SharedFilesystemUUID && !now.SharedFilesystemUUID
+}
+
+// staysAttached reports whether the disk of now is the recorded attachment.
+func (id Identity) staysAttached(now Identity) bool {
+	return agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence)
+}
 
 func (id Identity) compareDevice(now Identity) Match {
 	// Tenants and cleaners change the filesystem UUID, so it can support a match but never refute
 	// one. UUIDs are also copied when a disk is cloned.
 	sameUUID := agree(id.PartitionUUID, now.PartitionUUID) || agree(id.FilesystemUUID, now.FilesystemUUID)
+	uniqueUUID := id.provesPartition(now) || id.provesFilesystem(now)
 	switch {
 	case id.Start != now.Start || conflict(id.PartitionUUID, now.PartitionUUID):
 		return Different
@@ -126,13 +152,11 @@ func (id Identity) compareDevice(now Identity) Match {
 		return Unknown // The data was copied to another disk, which may be a replacement or a backup.
 	case conflict(id.Serial, now.Serial):
 		return Different
-	case agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence):
-		return Same
-	case agree(id.Serial, now.Serial) && !id.SharedSerial && !now.SharedSerial:
+	case id.staysAttached(now), id.provesSerial(now):
 		return Same
 	case id.Volatile:
 		return Different
-	case sameUUID && (conflict(id.Boot, now.Boot) || agree(id.Address, now.Address)):
+	case uniqueUUID && (conflict(id.Boot, now.Boot) || agree(id.Address, now.Address)):
 		return Same
 	}
 	return Unknown
@@ -143,16 +167,29 @@ func (id Identity) compareMount(now Identity) Match {
 	case id.Root != now.Root || conflict(id.FilesystemUUID, now.FilesystemUUID) || conflict(id.FSID, now.FSID):
 		return Different
 	case agree(id.FilesystemUUID, now.FilesystemUUID) || agree(id.FSID, now.FSID):
-		if conflict(id.Serial, now.Serial) && id.FSType != "btrfs" { // btrfs reports an arbitrary one of its devices
-			return Unknown // The data was copied to another disk, which may be a replacement or a backup.
-		}
-		return Same
+		return id.compareBacking(now)
 	case id.FSType != now.FSType:
 		return Different
 	case agree(id.Boot, now.Boot) && id.Superblock == now.Superblock && id.Sequence == now.Sequence:
 		return Same
 	case id.Volatile:
 		return Different
+	}
+	return Unknown
+}
+
+// compareBacking compares two mounts whose filesystems have the same UUID, which a copy has too.
+func (id Identity) compareBacking(now Identity) Match {
+	isShared := id.SharedFilesystemUUID || now.SharedFilesystemUUID
+	switch {
+	case id.FSType == "btrfs": // All of its devices have its UUID, and it reports an arbitrary one.
+		return Same
+	case conflict(id.Serial, now.Serial):
+		return Unknown // The data was copied to another disk, which may be a replacement or a backup.
+	case !isShared, id.provesPartition(now):
+		return Same
+	case id.Start == now.Start && (id.staysAttached(now) || id.provesSerial(now)):
+		return Same
 	}
 	return Unknown
 }
@@ -218,12 +255,15 @@ func (id Identity) Describe() string {
 	add("serial", id.Serial)
 	if id.Address != "" && !id.hasUniqueSerial() {
 		add("address", id.Address)
-		if !id.HasData {
+		if id.Kind == Block && !id.HasData {
 			facts = append(facts, "begins with zeros")
 		}
 	}
 	add("partition UUID", id.PartitionUUID)
 	add("filesystem UUID", id.FilesystemUUID)
+	if id.SharedPartitionUUID || id.SharedFilesystemUUID {
+		facts = append(facts, "shares a UUID with another device")
+	}
 	if id.FilesystemUUID == "" {
 		add("filesystem ID", id.FSID)
 	}

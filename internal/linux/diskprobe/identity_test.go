@@ -16,6 +16,10 @@ func TestCompare(t *testing.T) {
 		grow   change = func(id *Identity) { id.Size *= 2 }
 		shared change = func(id *Identity) { id.SharedSerial = true }
 		inRAM  change = func(id *Identity) { id.Volatile = true }
+
+		copiedTable change = func(id *Identity) { id.SharedPartitionUUID = true }
+		cloned      change = func(id *Identity) { id.SharedFilesystemUUID = true }
+		alone       change = func(id *Identity) { id.SharedPartitionUUID, id.SharedFilesystemUUID = false, false }
 	)
 	serial := func(s string) change { return func(id *Identity) { id.Serial = s } }
 	uuid := func(s string) change { return func(id *Identity) { id.FilesystemUUID = s } }
@@ -51,6 +55,13 @@ func TestCompare(t *testing.T) {
 		{"no serial, same address and filesystem", with(bare, at("a"), uuid("u")), []change{replug}, Same},
 		{"one of two with one serial", disk, []change{replug, shared}, Unknown},
 		{"a twin was plugged in", disk, []change{shared}, Same},
+		{"copied table", with(bare, partition("8", "p"), at("a"), copiedTable), []change{reboot}, Unknown},
+		{"table copied since", with(bare, partition("8", "p")), []change{reboot, copiedTable}, Unknown},
+		{"copied table, one disk left", with(bare, partition("8", "p"), copiedTable), []change{reboot, alone}, Unknown},
+		{"copied table, still attached", with(bare, partition("8", "p")), []change{copiedTable}, Same},
+		{"copied table, own filesystem", with(bare, partition("8", "p"), uuid("u"), copiedTable), []change{reboot, replug}, Same},
+		{"cloned filesystem", with(bare, uuid("u"), at("a"), cloned), []change{reboot}, Unknown},
+		{"cloned filesystem, own table", with(bare, partition("8", "p"), uuid("u"), cloned), []change{reboot, replug}, Same},
 		{"another partition", with(disk, partition("8", "")), []change{partition("16", "")}, Different},
 		{"partitioned again", with(disk, partition("8", "p")), []change{partition("8", "q")}, Different},
 		{"a partition of it", disk, []change{partition("8", "p")}, Different},
@@ -60,6 +71,10 @@ func TestCompare(t *testing.T) {
 		{"mount under an older kernel", mounted, []change{reboot, uuid("")}, Same},
 		{"mount formatted again", mounted, []change{uuid("v")}, Different},
 		{"mount of a clone", mounted, []change{replug, serial("B")}, Unknown},
+		{"mount without serial after a reboot", with(mounted, serial("")), []change{reboot, replug}, Same},
+		{"mount of one of two clones", with(mounted, serial(""), cloned), []change{reboot}, Unknown},
+		{"mount whose clone was plugged in", with(mounted, serial(""), func(id *Identity) { id.Sequence = "1" }), []change{cloned}, Same},
+		{"mount of btrfs on two devices", with(mounted, serial(""), cloned, func(id *Identity) { id.FSType = "btrfs" }), []change{reboot}, Same},
 		{"mount of another directory", mounted, []change{func(id *Identity) { id.Root = "/a" }}, Different},
 		{"mount without UUID", fuse, nil, Same},
 		{"mount without UUID after a reboot", fuse, []change{reboot}, Unknown},

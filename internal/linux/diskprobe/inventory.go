@@ -223,6 +223,7 @@ type view struct {
 	liveMounts *mountCache
 	media      *mediaCache
 	journals   *journalCheck
+	calls      *fscall.Tracker
 
 	// Each of these functions reads a table on its first call, and then returns the same result.
 	pods       func() (podVolumes, error)
@@ -235,6 +236,8 @@ type view struct {
 
 	// backing maps a device number to a func() (Identity, error); see [view.backingDevice].
 	backing sync.Map
+	// peers maps an [Identity.Start] to a func() []peer; see [view.markSharedUUIDs].
+	peers sync.Map
 }
 
 func (inv *Inventory) newView() *view {
@@ -244,6 +247,7 @@ func (inv *Inventory) newView() *view {
 		liveMounts: &inv.mounts,
 		media:      inv.media,
 		journals:   &inv.journals,
+		calls:      &inv.calls,
 		hostMounts: sync.OnceValue(hostMounts),
 		serials:    sync.OnceValue(countSerials),
 		loops:      sync.OnceValue(loopsByDevice),

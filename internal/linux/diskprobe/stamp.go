@@ -97,7 +97,8 @@ func (v *view) isUnchanged(e *stampedEntry) bool {
 	id := &e.Identity
 	device, err := v.backingDevice(id.Device)
 	sameSerial := device.Serial == id.Serial && device.SharedSerial == id.SharedSerial
-	if err != nil || device.Sequence != id.Sequence || !sameSerial {
+	sameSharing := device.SharedPartitionUUID == id.SharedPartitionUUID && device.SharedFilesystemUUID == id.SharedFilesystemUUID
+	if err != nil || device.Sequence != id.Sequence || !sameSerial || !sameSharing {
 		return false
 	}
 	table, err := v.mounts()

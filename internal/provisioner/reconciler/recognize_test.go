@@ -1,6 +1,7 @@
 package reconciler
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
@@ -248,4 +250,86 @@ func TestVolumesGetTheirAddresses(t *testing.T) {
 		writeHeader(t, n.path("used"), "a pod has started empty")
 		n.wantNoWipe()
 	})
+}
+
+// Each kind of copy gives two disks without serial numbers the same UUID. Entry "a" is bound first.
+func TestCopiedUUIDs(t *testing.T) {
+	const mebibyte = 1 << 20
+	copyFilesystem := func(t *testing.T, a, b *disktest.Device) {
+		disktest.Mkfs(t, "ext4", a.Path)
+		disktest.Run(t, "dd", "if="+a.Path, "of="+b.Path, "bs=1M", "conv=fsync", "status=none")
+	}
+	for name, kind := range map[string]struct {
+		mode     v1.PersistentVolumeMode
+		makeCopy func(t *testing.T, a, b *disktest.Device)
+		expose   func(n *testNode, d *disktest.Device, entry string)
+	}{
+		"partition table": {
+			mode: v1.PersistentVolumeBlock,
+			makeCopy: func(t *testing.T, a, b *disktest.Device) {
+				mbr := strings.Repeat("\x00", 440) + rand.Text()[:4] + strings.Repeat("\x00", 66) + "\x55\xaa"
+				writeHeader(t, a.Path, mbr)
+				writeHeader(t, b.Path, mbr)
+			},
+			expose: func(n *testNode, d *disktest.Device, entry string) {
+				n.link(d.Partition(1, mebibyte, deviceSize), entry)
+			},
+		},
+		"filesystem": {
+			makeCopy: copyFilesystem,
+			expose:   func(n *testNode, d *disktest.Device, entry string) { n.link(d.Path, entry) },
+		},
+		"mounted filesystem": {
+			makeCopy: copyFilesystem,
+			expose: func(n *testNode, d *disktest.Device, entry string) {
+				disktest.Mount(n.t, d.Path, n.path(entry), "ext4")
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.class = settings.Class{VolumeMode: kind.mode, DirtyVolumePolicy: settings.Offer, AllowedSignatures: []string{"*"}}
+			a, b := disktest.Loop(t, 2*deviceSize), disktest.Loop(t, 2*deviceSize)
+			kind.makeCopy(t, a, b)
+			boot := func(atA, atB *disktest.Device) {
+				n.stop()
+				for entry, d := range map[string]*disktest.Device{"a": atA, "b": atB} {
+					if info, err := os.Lstat(n.path(entry)); err == nil && info.IsDir() {
+						disktest.Unmount(t, n.path(entry))
+					}
+					d.ReattachWithoutSerial()
+				}
+				kind.expose(n, atA, "a")
+				kind.expose(n, atB, "b")
+			}
+			boot(a, b)
+			first := n.use("a")
+			n.use("b")
+
+			t.Log("each disk is at its address")
+			boot(a, b)
+			for _, entry := range []string{"a", "b"} {
+				testkit.Must(t, n.checkDisk(entry))
+				n.awaitIntact(entry, lifecycle.StateBound, "")
+			}
+
+			t.Log("the disks change places")
+			boot(b, a)
+			for range 2 { // before and after the provisioner has started
+				if n.checkDisk("a") == nil || n.checkDisk("b") == nil {
+					t.Fatal("a pod gets the other claim's disk")
+				}
+				n.settle()
+			}
+			released := n.edit(first, release)
+			n.awaitIntact("a", lifecycle.StateFailed, "not wiped")
+			n.wantWipeRejected("a")
+
+			t.Log("they change back")
+			boot(a, b)
+			n.awaitIntact("a", lifecycle.StateFailed, "nothing proves")
+			n.wipe("a", released)
+			n.awaitIntact("b", lifecycle.StateBound, "")
+		})
+	}
 }
