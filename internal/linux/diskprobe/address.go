@@ -10,21 +10,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// address returns the [Identity.Address] of a whole disk, or "" if it has none.
-func address(disk uint64) string {
+// address returns the [Identity.Address] and the [Identity.Bus] of a whole disk. Either may be empty.
+func address(disk uint64) (_, bus string) {
 	if status := loopStatus(disk); status != nil {
 		// The driver reports these also where the file is not visible. The inode number is unique only within
 		// a filesystem, and the name is truncated.
-		return fmt.Sprintf("loop-%s-inode-%d+%d", escape(unix.ByteSliceToString(status.File_name[:])), status.Inode, status.Offset)
+		return fmt.Sprintf("loop-%s-inode-%d+%d", escape(unix.ByteSliceToString(status.File_name[:])), status.Inode, status.Offset), ""
 	}
 	if name := attribute(disk, "dm/name"); name != "" {
-		return "dm-" + escape(name)
+		return "dm-" + escape(name), ""
 	}
 	dir, err := filepath.EvalSymlinks(sysfs(disk))
 	if err != nil {
-		return ""
+		return "", ""
 	}
-	return busAddress("/sys/devices", dir)
+	return busAddress("/sys/devices", dir), usbBus(dir)
+}
+
+// usbBus returns the major USB version of the root hub above a directory in sysfs, as in "usb3", or "". The number
+// in the hub's name depends on the order of probing.
+func usbBus(dir string) string {
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if !usbRootHub.MatchString(filepath.Base(dir)) {
+			continue
+		}
+		if major, _, ok := strings.Cut(readLine(filepath.Join(dir, "version")), "."); ok {
+			return "usb" + major
+		}
+	}
+	return ""
 }
 
 // These match the names of directories in /sys/devices.
@@ -33,6 +47,7 @@ var (
 	ataPort     = regexp.MustCompile(`^ata\d+$`)
 	scsiHost    = regexp.MustCompile(`^host\d+$`)
 	scsiUnit    = regexp.MustCompile(`^\d+:(\d+:\d+:\d+)$`)
+	usbRootHub  = regexp.MustCompile(`^usb\d+$`)
 	usbPort     = regexp.MustCompile(`^\d+-([\d.]+:\d+\.\d+)$`)
 	// The kernel numbers these in the order of probing, and their parents or children have the position.
 	unplaced = regexp.MustCompile(`^(block|nvme\d*|virtio\d+|usb\d+|\d+-[\d.]+|target[\d:]+)$`)

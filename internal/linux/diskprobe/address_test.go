@@ -54,3 +54,23 @@ func TestBusAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestUSBBus(t *testing.T) {
+	controller := t.TempDir()
+	at := func(hub, version string) Identity {
+		testkit.WriteFile(t, filepath.Join(controller, hub, "version"), version)
+		return Identity{Kind: Block, Address: "usb-1:1.0", Bus: usbBus(filepath.Join(controller, hub, "port/block/sda"))}
+	}
+	recorded := at("usb2", " 3.00\n")
+	if recorded.InPlace(at("usb1", " 2.00\n")) {
+		t.Error("port 1 of the USB 2 hub counts as port 1 of the USB 3 hub")
+	}
+	if !recorded.InPlace(at("usb4", " 3.10\n")) {
+		t.Error("the address depends on the hub's number or minor version")
+	}
+	stored := recorded
+	stored.Bus = ""
+	if !stored.InPlace(recorded) {
+		t.Error("an identity without a bus is no longer in place")
+	}
+}

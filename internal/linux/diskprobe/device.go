@@ -52,7 +52,7 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 
 	id := v.describeDevice(stat.Rdev)
 	id.Size = size
-	id.Address = address(blockdev.Whole(stat.Rdev))
+	id.Address, id.Bus = address(blockdev.Whole(stat.Rdev))
 	if !id.hasUniqueSerial() {
 		id.HasData, err = readCached(v.media, stat.Rdev, "head", func() (bool, error) { return beginsWithData(file, size) })
 		if err != nil {
@@ -111,7 +111,7 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 			return id, nil
 		}
 		if uuid := v.filesystemUUID(number); uuid != "" {
-			id.Address = address(blockdev.Whole(number)) // It stands in for the UUID if that is ever copied.
+			id.Address, id.Bus = address(blockdev.Whole(number)) // It stands in for the UUID if that is ever copied.
 			v.markSharedUUIDs(&id, uuid)
 		}
 		return id, nil

@@ -43,6 +43,9 @@ type Identity struct {
 	// a device-mapper name. It outlasts a reboot, but another disk can take it. A Filesystem has it only without a
 	// unique Serial.
 	Address string `json:"address,omitempty"`
+	// Bus tells the USB 2 and USB 3 ports of one controller apart, which have the same Address. It is not a part of the
+	// Address, because stored identities may have no Bus.
+	Bus string `json:"bus,omitempty"`
 	// HasData indicates that the device's first bytes are not all zero. It is set only without a unique Serial.
 	HasData bool `json:"hasData,omitempty"`
 
@@ -92,7 +95,7 @@ func (id Identity) Resembles(now Identity) bool {
 func (id Identity) InPlace(now Identity) bool {
 	hasLostData := id.HasData && !now.HasData && !now.hasUniqueSerial()
 	hasLostFilesystem := id.FilesystemUUID != "" && id.FilesystemUUID != now.FilesystemUUID
-	return agree(id.Address, now.Address) && id.MayBe(now) && !hasLostData && !hasLostFilesystem
+	return id.isAtAddressOf(now) && id.MayBe(now) && !hasLostData && !hasLostFilesystem
 }
 
 // MayBe reports whether now is a device, or a mount of one, that is neither proven to be the recorded volume, nor has
@@ -135,6 +138,10 @@ func (id Identity) provesFilesystem(now Identity) bool {
 	return agree(id.FilesystemUUID, now.FilesystemUUID) && !id.SharedFilesystemUUID && !now.SharedFilesystemUUID
 }
 
+func (id Identity) isAtAddressOf(now Identity) bool {
+	return agree(id.Address, now.Address) && !conflict(id.Bus, now.Bus)
+}
+
 // staysAttached reports whether the disk of now is the recorded attachment.
 func (id Identity) staysAttached(now Identity) bool {
 	return agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence)
@@ -156,7 +163,7 @@ func (id Identity) compareDevice(now Identity) Match {
 		return Same
 	case id.Volatile:
 		return Different
-	case uniqueUUID && (conflict(id.Boot, now.Boot) || agree(id.Address, now.Address)):
+	case uniqueUUID && (conflict(id.Boot, now.Boot) || id.isAtAddressOf(now)):
 		return Same
 	}
 	return Unknown
@@ -255,6 +262,7 @@ func (id Identity) Describe() string {
 	add("serial", id.Serial)
 	if id.Address != "" && !id.hasUniqueSerial() {
 		add("address", id.Address)
+		add("bus", id.Bus)
 		if id.Kind == Block && !id.HasData {
 			facts = append(facts, "begins with zeros")
 		}
