@@ -88,8 +88,9 @@ func (s Survey) Unaccounted(f Facts) (pv string) {
 func (s Survey) accountsFor(r Record, except string) bool {
 	id := r.Identity
 	here := s.Found[r.Path]
-	// A mount without a UUID has no more evidence than its path.
-	isMounted := id.Kind == diskprobe.Filesystem && here.Kind == id.Kind && id.Compare(here) == diskprobe.Unknown
+	// A mount without a UUID has no more evidence than its path. One that has a twin has its address.
+	hasTwin := id.SharedFilesystemUUID || here.SharedFilesystemUUID
+	isMounted := id.Kind == diskprobe.Filesystem && here.Kind == id.Kind && id.Compare(here) == diskprobe.Unknown && !hasTwin
 	if id.Resembles(here) || id.InPlace(here) || isMounted {
 		return true
 	}

@@ -322,12 +322,12 @@ func TestCopiedUUIDs(t *testing.T) {
 				n.settle()
 			}
 			released := n.edit(first, release)
-			n.awaitIntact("a", lifecycle.StateFailed, "not wiped")
+			n.awaitIntact("a", lifecycle.StateFailed, "may be the missing disk")
 			n.wantWipeRejected("a")
 
 			t.Log("they change back")
 			boot(a, b)
-			n.awaitIntact("a", lifecycle.StateFailed, "nothing proves")
+			n.awaitIntact("a", lifecycle.StateHeld, "wipe it") // The upstream kubelet would have given it to the other claim.
 			n.wipe("a", released)
 			n.awaitIntact("b", lifecycle.StateBound, "")
 		})
