@@ -256,6 +256,7 @@ func (p *Provisioner) addDiscovery() {
 		Metrics:     p.metrics,
 		Log:         cfg.Log,
 
+		ListOtherPVs: pvPopulator.ListOtherPVs,
 		HostStateDir: cfg.HostStateDir,
 	})
 	p.components.AddReady("populator", pvPopulator.Run, pvPopulator.Synced())
@@ -339,7 +340,18 @@ func (p *Provisioner) Wipe(ctx context.Context, path string) error {
 		return p.directories.Wipe(ctx, path)
 	}
 	if p.reconciler == nil {
-		return errors.New("no discovery directory is configured")
+		return errNoDiscovery
 	}
 	return p.reconciler.Wipe(ctx, path)
 }
+
+// Assign gives the claim NAMESPACE/NAME the entry at a host path, which is a clone of its disk, or its disk from
+// another node. It erases nothing.
+func (p *Provisioner) Assign(ctx context.Context, path, claim string) error {
+	if p.reconciler == nil {
+		return errNoDiscovery
+	}
+	return p.reconciler.Assign(ctx, path, claim)
+}
+
+var errNoDiscovery = errors.New("no discovery directory is configured")

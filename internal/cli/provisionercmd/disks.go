@@ -101,7 +101,7 @@ and directory volumes. Without a running node it shows the disks alone.
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
 	cmd.Flags().Var(&selector, "selector", "show only the disks that this deviceSelector matches")
-	cmd.AddCommand(newDisksWipe(h), newDisksUndelete(h), newDisksUnbind(h), newDisksTakeover(h), newDisksMove(h))
+	cmd.AddCommand(newDisksWipe(h), newDisksAssign(h), newDisksUndelete(h), newDisksUnbind(h), newDisksTakeover(h), newDisksMove(h))
 	return cmd
 }
 

@@ -60,7 +60,7 @@ with MY_POD_UID, if both are set. The commands in events name that pod too.
 HOLDFAST_HOST_STATE_DIR is the host's path of --state-dir, if that differs, so that
 the kubelet finds the records. Long flags may be written with one dash.
 
-The commands status, wipe, undelete and takeover connect to the running provisioner.
+The commands status, wipe, assign, undelete and takeover connect to the running provisioner.
 In a cluster, run them in the provisioner's pod on the node that has the disk. The
 program's name there is /local-provisioner.`,
 		Example: "  MY_NODE_NAME=node-1 " + name + " --kubeconfig admin.conf --config-dir ./config\n" +
@@ -101,7 +101,8 @@ program's name there is /local-provisioner.`,
 		defer stop()
 		return o.run(ctx, logging.Logger(cmd.ErrOrStderr()))
 	}
-	cmd.AddCommand(newStatus(inPod, &o.control), newWipe(inPod, &o.control), newUndelete(inPod, &o.control), newTakeover(inPod, &o.control), newCheck(name, cmd, o))
+	cmd.AddCommand(newStatus(inPod, &o.control), newWipe(inPod, &o.control), newAssign(inPod, &o.control),
+		newUndelete(inPod, &o.control), newTakeover(inPod, &o.control), newCheck(name, cmd, o))
 	return cmd
 }
 

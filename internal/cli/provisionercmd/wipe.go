@@ -63,7 +63,11 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 		return err
 	}
 	if !erasable(shown.State) && shown.State != lifecycle.StateFailed {
-		return fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
+		err := fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
+		if why := shown.Explain(); why != "" {
+			err = fmt.Errorf("%w: %s", err, why)
+		}
+		return err
 	}
 	if err := prompt(cmd, shown); err != nil {
 		return err

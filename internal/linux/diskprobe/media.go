@@ -41,8 +41,13 @@ func writeCounter(id Identity) WriteCounter {
 	if !ok {
 		return WriteCounter{}
 	}
-	return WriteCounter{Epoch: fmt.Sprint(id.Boot, "/", id.Sequence, "/", id.Device), Sectors: sectors}
+	return WriteCounter{Epoch: epoch(id), Sectors: sectors}
 }
+
+func epoch(id Identity) string { return fmt.Sprint(id.Boot, "/", id.Sequence, "/", id.Device) }
+
+// IsOf reports whether the count was taken from the device id, which has stayed attached since.
+func (c WriteCounter) IsOf(id Identity) bool { return c.Epoch == epoch(id) }
 
 // mediaState returns a value that changes when a device is written to, resized or replaced, or
 // when its driver reports an error. It reads only sysfs, and returns "" if the kernel does not

@@ -26,6 +26,7 @@ type provisioner interface {
 	EmptyClasses() []lifecycle.Status
 	Warnings() []string
 	Wipe(ctx context.Context, path string) error
+	Assign(ctx context.Context, path, claim string) error
 	Undelete(ctx context.Context, u lifecycle.Undeletion) (outcome string, _ error)
 	Takeover(ctx context.Context, hostDir string) error
 }
@@ -66,6 +67,11 @@ func Handler(p provisioner) http.Handler {
 	})
 	mux.HandleFunc("POST /wipe", func(w http.ResponseWriter, r *http.Request) {
 		if err := p.Wipe(r.Context(), r.URL.Query().Get("path")); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+		}
+	})
+	mux.HandleFunc("POST /assign", func(w http.ResponseWriter, r *http.Request) {
+		if err := p.Assign(r.Context(), r.URL.Query().Get("path"), r.URL.Query().Get("claim")); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
 		}
 	})
@@ -123,6 +129,12 @@ func (c Client) Warnings(ctx context.Context) (warnings []string, err error) {
 // Wipe requests the wipe of the volume at a host path, as Entries reports it.
 func (c Client) Wipe(ctx context.Context, path string) error {
 	_, err := c.do(ctx, http.MethodPost, "/wipe?path="+url.QueryEscape(path))
+	return err
+}
+
+// Assign gives the claim NAMESPACE/NAME the volume at a host path.
+func (c Client) Assign(ctx context.Context, path, claim string) error {
+	_, err := c.do(ctx, http.MethodPost, "/assign?"+url.Values{"path": {path}, "claim": {claim}}.Encode())
 	return err
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
@@ -16,7 +17,16 @@ func byContent(f Facts) Step {
 	r := f.record()
 	policy, why := contentPolicy(f)
 	isKnownBlank := policy == settings.Offer && (f.Findings.Empty || r.Proof != nil)
+	owner := f.Owner()
+	if owner != nil && owner.InService && policy == settings.Offer {
+		owner = nil // The class offers prepared data, of which each node may have a copy.
+	}
 	switch {
+	case owner != nil && !r.dirty():
+		// No policy applies to the data even after that PV is gone.
+		return save(r.preserving(f.Entry.Identity, "may have the data of claim "+localpv.ClaimName(owner.PV)+" from another node"))
+	case owner != nil:
+		return owner.Withheld(f)
 	case f.Unaccounted != "" && !isKnownBlank:
 		return rest(StateInUse, ReasonNotOffered, "%s", unaccounted(f))
 	case f.isAnonymousRawDevice() && !r.dirty():
@@ -69,7 +79,7 @@ func contentPolicy(f Facts) (_ settings.Policy, why string) {
 	found := f.Findings
 	policy := f.Class.DirtyVolumePolicy
 	isDevice := f.Entry.Kind == diskprobe.Block
-	untouched := found.Empty || (isDevice && r.Proof.matches(found, f.Class.VolumeMode))
+	untouched := f.looksUntouched()
 	switch {
 	case !isDevice && found.Empty:
 		return settings.Offer, ""

@@ -113,6 +113,8 @@ func withoutPV(f Facts) Step {
 		// In these cases the record alone decides.
 	case f.recorded() && !reflect.DeepEqual(r, f.Record):
 		return save(r)
+	case r.Replaces != nil:
+		return Step{Action: Replace, State: StateBound}
 	case r.Phase == PhaseWiping && r.Unproven && f.WipeRequested && f.Unaccounted == "":
 		return save(r.surrendered(f.Entry.Identity))
 	case r.Phase == PhaseWiping:

@@ -83,6 +83,9 @@ type Sharing struct {
 	Lookalike string
 	// Unaccounted names a PV with a claim's data whose disk is not at its path, and may be this entry.
 	Unaccounted string
+	// Owners are the PVs of other nodes whose data the volume may have. They are set along with Facts.Findings, if
+	// there is no PV and [Facts.HasUnknownData].
+	Owners []Owner
 	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
 	WasExposed bool
 	// SharedRetained is set if, in addition, that claim's data is to be retained.
@@ -154,6 +157,11 @@ func (f Facts) claimedElsewhere() bool {
 func (f Facts) writtenWhileIdle() bool {
 	isIdle := !f.recorded() || f.Record.Phase == PhaseClean
 	return isIdle && wasWritten(f, f.Findings.Hazards)
+}
+
+// looksUntouched reports whether the volume is empty, or as its last wipe left it. It needs Findings.
+func (f Facts) looksUntouched() bool {
+	return f.Findings.Empty || f.Entry.Kind == diskprobe.Block && f.Record.Proof.matches(f.Findings, f.Class.VolumeMode)
 }
 
 // isUnwritable reports whether the volume is read-only although its claim may write to it.

@@ -80,13 +80,15 @@ func mismatch(f Facts, recorded diskprobe.Identity) (Step, bool) {
 	case stateOf(f.PV) != StateBound:
 		remedy = "put the volume back, or delete its PersistentVolume"
 	case f.PV.Annotations[localpv.AnnSkipIdentityCheck] == "true":
-		remedy = "put the volume back; if its pods use a copy on the new disk, move that data to a new claim before you delete this one"
+		remedy = "put the volume back; if its pods use a copy on the new disk, assign that disk to the claim, or move the data to a new claim before you delete this one"
 	}
 	switch match := recorded.Compare(found); {
 	case match == diskprobe.Same:
 		return Step{}, false
 	case match == diskprobe.Different:
-		return rest(StateFailed, ReasonReplaced, "%s; %s", change, remedy), true
+		step := rest(StateFailed, ReasonReplaced, "%s; %s", change, remedy)
+		step.Hint = copyHint(f, recorded)
+		return step, true
 	case localpv.Reclaimable(f.PV):
 		return unidentified(f), true
 	case stateOf(f.PV) == StateBound && f.OriginalPath != "":
@@ -95,8 +97,10 @@ func mismatch(f Facts, recorded diskprobe.Identity) (Step, bool) {
 		return rest(StateFailed, ReasonUnidentified, "%s, which may be another disk; if it is the claim's disk, annotate the PersistentVolume with %s=true "+
 			"until this warning ends; otherwise %s", change, localpv.AnnSkipIdentityCheck, remedy), true
 	}
-	return rest(StateFailed, ReasonUnidentified,
-		"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", found.Describe()), true
+	step := rest(StateFailed, ReasonUnidentified,
+		"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", found.Describe())
+	step.Hint = copyHint(f, recorded)
+	return step, true
 }
 
 // unidentified returns the step for a volume whose wipe is due, if its identity is not proven.

@@ -76,6 +76,9 @@ type Record struct {
 	Retain bool `json:"retain,omitempty"`
 	// Job names a cleanup Job that may exist.
 	Job string `json:"job,omitempty"`
+	// Replaces is the claim's PV on another node, from an operator's assignment until the volume has its own PV. It is
+	// stored because it is deleted first. It must not be modified.
+	Replaces *v1.PersistentVolume `json:"replaces,omitempty"`
 	// Proof describes the last wipe, if no claim was observed since.
 	Proof *Proof `json:"proof,omitempty"`
 
@@ -163,6 +166,9 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	claim := localpv.ClaimUID(pv)
 	r.PV = pv.Name
 	r.PVUID = pv.UID
+	if pv.UID != "" {
+		r.Replaces = nil
+	}
 	r.Retain = pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete
 	if r.Retain && claim != "" {
 		// The PV's own policy protects the data from now on.
@@ -256,7 +262,7 @@ func (r Record) offering(id diskprobe.Identity, found *diskprobe.Findings, polic
 	return r
 }
 
-// surrendered returns the record of a volume whose wipe an operator has requested.
+// surrendered returns the record of a volume that an operator has identified, and has released for a wipe or a claim.
 func (r Record) surrendered(id diskprobe.Identity) Record {
 	r.Identity = id
 	r.Unproven = false

@@ -25,6 +25,7 @@ const (
 	Verify     Action = "verify"      // start or continue reading a replacement device
 	ReportLoss Action = "report loss" // apply the lostVolumePolicy
 	Create     Action = "create"      // create the PV
+	Replace    Action = "replace"     // create the PV in place of Record.Replaces
 	Withdraw   Action = "withdraw"    // delete the PV without a wipe
 	Clean      Action = "clean"       // start or continue the cleaning
 	Delete     Action = "delete"      // delete the released PV of a wiped volume

@@ -322,6 +322,16 @@ func Released(pv *v1.PersistentVolume) bool {
 	return ClaimUID(pv) != "" && (pv.Status.Phase == v1.VolumeReleased || pv.Status.Phase == v1.VolumeFailed)
 }
 
+// DataIdentity returns the identity of the volume of pv, if a claim has data there that is not to be destroyed.
+func DataIdentity(pv *v1.PersistentVolume) (_ diskprobe.Identity, ok bool) {
+	text := pv.Annotations[AnnIdentity]
+	if text == "" || pv.Spec.Local == nil || ClaimUID(pv) == "" || Reclaimable(pv) {
+		return diskprobe.Identity{}, false
+	}
+	id, err := diskprobe.ParseIdentity(text)
+	return id, err == nil
+}
+
 // Unbound reports whether pv is neither bound nor reserved. The phase lags behind
 // the spec, so both are consulted.
 func Unbound(pv *v1.PersistentVolume) bool {

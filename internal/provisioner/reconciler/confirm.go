@@ -19,7 +19,11 @@ func (r *Reconciler) ConfirmWipe(ctx context.Context, task lifecycle.Task) error
 	if r.cfg.Node.Standalone {
 		return nil // A standalone node's watch has no selector, and its API is in this process.
 	}
-	return r.checkUnshared(ctx, lifecycle.Facts{Path: task.Record.Path, Entry: task.Entry, PV: task.PV}, time.Now())
+	f := lifecycle.Facts{Path: task.Record.Path, Entry: task.Entry, Record: task.Record, PV: task.PV, Node: r.cfg.Node, DueAt: time.Now()}
+	if err := r.checkUnshared(ctx, f, f.DueAt); err != nil {
+		return err
+	}
+	return r.checkNotMovedHere(ctx, f)
 }
 
 // checkUnshared returns an error if the API, at or after since, has a PV other than f.PV that

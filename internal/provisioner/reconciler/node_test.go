@@ -188,6 +188,8 @@ func (n *testNode) start() {
 		Events:      events,
 		Metrics:     metrics,
 		Log:         log,
+
+		ListOtherPVs: n.listOtherPVs,
 	})
 
 	p.cache.SetNode(n.object)
@@ -296,6 +298,14 @@ func (n *testNode) listPVs(context.Context, time.Time) ([]*v1.PersistentVolume, 
 		return nil, err
 	}
 	return pvs, nil
+}
+
+func (n *testNode) listOtherPVs(context.Context, time.Time) (pvs []*v1.PersistentVolume, _ error) {
+	err := n.intercept("list other persistentvolumes", func() error {
+		pvs = slices.DeleteFunc(n.api.list(), func(pv *v1.PersistentVolume) bool { return localpv.Reaches(pv, n.object) })
+		return nil
+	})
+	return pvs, err
 }
 
 func (n *testNode) verifyCache(ctx context.Context, since time.Time) (bool, error) {

@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// probe fills in f.Findings.
+// probe fills in f.Findings and f.Owners.
 func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) error {
 	if job := r.jobName(scan, *f); job != "" && f.Record.ID == "" {
 		// Upstream may have been cleaning the volume when its PV was deleted.
@@ -41,7 +41,11 @@ func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifec
 		return err
 	}
 	f.Findings = &found
-	return nil
+	f.Owners = nil
+	if f.HasUnknownData() {
+		f.Owners, err = r.owners(ctx, *f)
+	}
+	return err
 }
 
 // recheck fills in f.Findings, or f.CheckErr, for a volume that has a PV.
@@ -57,18 +61,14 @@ func (r *Reconciler) recheck(ctx context.Context, f *lifecycle.Facts) {
 	}
 }
 
-// offer creates the PV of a volume.
-func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
-	start := time.Now()
+// newPV returns the PV that offers a volume.
+func (r *Reconciler) newPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) (*v1.PersistentVolume, error) {
 	node := r.cfg.Cache.Node()
-	if err := r.deleteObsoleteRecords(ctx, f); err != nil {
-		return failed(f, err)
-	}
 	if scan.Settings.SetPVOwnerRef {
 		// The garbage collector would immediately delete a PV owned by a previous Node object.
 		current, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
 		if err != nil {
-			return failed(f, fmt.Errorf("get the Node that is to own the PersistentVolume: %w", err))
+			return nil, fmt.Errorf("get the Node that is to own the PersistentVolume: %w", err)
 		}
 		node = node.DeepCopy()
 		node.UID = current.UID
@@ -77,6 +77,19 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
 	maps.Copy(pv.Annotations, r.nodeAnnotations(f.Class))
 	maps.Copy(pv.Labels, r.nodeLabels())
+	return pv, nil
+}
+
+// offer creates the PV of a volume.
+func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
+	start := time.Now()
+	if err := r.deleteObsoleteRecords(ctx, f); err != nil {
+		return failed(f, err)
+	}
+	pv, err := r.newPV(ctx, scan, f)
+	if err != nil {
+		return failed(f, err)
+	}
 	if step.Heir != nil {
 		pv.Spec.ClaimRef = localpv.ClaimRef(step.Heir)
 		pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain // as for all recovered data
@@ -92,7 +105,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	created, rec, err := r.create(ctx, pv, f.Record, step.Record)
 	if apierrors.IsAlreadyExists(err) {
 		if err = r.confirmCollision(ctx, pv); err == nil {
-			pv.Name = localpv.FallbackName(f.Path, node.Name, f.ClassName)
+			pv.Name = localpv.FallbackName(f.Path, r.cfg.Cache.Node().Name, f.ClassName)
 			created, rec, err = r.create(ctx, pv, f.Record, step.Record)
 		}
 	}

@@ -71,6 +71,8 @@ type Config struct {
 	WatchAllPVs func(hidden *v1.PersistentVolume)
 	// ListPVs returns this node's PVs as the API had them at or after the given time. It is expensive.
 	ListPVs func(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error)
+	// ListOtherPVs is ListPVs for the PVs of other nodes whose data may be on an entry of the cache's scan.
+	ListOtherPVs func(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error)
 	// ResetRoot resets the root directory of an empty mount point.
 	ResetRoot func(context.Context, lifecycle.Task) error
 	// Period is the maximum backoff before a held volume, or one whose step failed, is synced
@@ -92,12 +94,13 @@ type Reconciler struct {
 	// attempted again until the next resync clears them.
 	patchDenied, claimsDenied atomic.Bool
 
-	mu           sync.Mutex // guards the fields below
-	running      bool
-	reports      map[string]report      // by path
-	observations map[string]observation // by path
-	unsynced     sets.Set[string]       // paths of the first scan that have not been synced yet
-	pending      sets.Set[string]       // paths that are queued, or whose last step failed
+	mu            sync.Mutex // guards the fields below
+	running       bool
+	reports       map[string]report      // by path
+	observations  map[string]observation // by path
+	ownerSearches map[string]ownerSearch // by path
+	unsynced      sets.Set[string]       // paths of the first scan that have not been synced yet
+	pending       sets.Set[string]       // paths that are queued, or whose last step failed
 	// dueAt has the time of the last change of each path that awaits a sync or the retry of one.
 	dueAt map[string]time.Time
 }
@@ -105,12 +108,13 @@ type Reconciler struct {
 // New returns a reconciler.
 func New(cfg Config) *Reconciler {
 	return &Reconciler{
-		cfg:          cfg,
-		created:      time.Now(),
-		reports:      map[string]report{},
-		observations: map[string]observation{},
-		pending:      sets.New[string](),
-		dueAt:        map[string]time.Time{},
+		cfg:           cfg,
+		created:       time.Now(),
+		reports:       map[string]report{},
+		observations:  map[string]observation{},
+		ownerSearches: map[string]ownerSearch{},
+		pending:       sets.New[string](),
+		dueAt:         map[string]time.Time{},
 	}
 }
 
@@ -234,15 +238,9 @@ func (r *Reconciler) restoreDueAt(path string, at time.Time) {
 // cannot be identified. It returns once the request is persisted. It rejects any other volume, and
 // one that was replaced since it was last reported.
 func (r *Reconciler) Wipe(ctx context.Context, path string) error {
-	r.mu.Lock()
-	reported := r.reports[path]
-	running := r.running
-	r.mu.Unlock()
-	switch {
-	case !running:
-		return errNotRunning
-	case reported.State == "":
-		return fmt.Errorf("%q is not an entry of a discovery directory", path)
+	reported, err := r.reportFor(path)
+	if err != nil {
+		return err
 	}
 	defer r.cfg.Cache.Touch(path)
 
@@ -250,11 +248,24 @@ func (r *Reconciler) Wipe(ctx context.Context, path string) error {
 	if out.err != nil || out.State == lifecycle.StateCleaning {
 		return out.err
 	}
-	err := fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, out.State)
+	err = fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, out.State)
 	if out.Reason != "" {
-		err = fmt.Errorf("%w: %s", err, out.Reason)
+		err = fmt.Errorf("%w: %s", err, out.Explain())
 	}
 	return err
+}
+
+// reportFor returns the last report of the path that an operator's command names.
+func (r *Reconciler) reportFor(path string) (report, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case !r.running:
+		return report{}, errNotRunning
+	case r.reports[path].State == "":
+		return report{}, fmt.Errorf("%q is not an entry of a discovery directory", path)
+	}
+	return r.reports[path], nil
 }
 
 var errNotRunning = errors.New("the provisioner has not read the API and the discovery directories yet")

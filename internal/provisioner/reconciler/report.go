@@ -106,6 +106,7 @@ func (r *Reconciler) publish(path string, out outcome) {
 	if out.State == "" {
 		delete(r.reports, path)
 		delete(r.observations, path)
+		delete(r.ownerSearches, path)
 	}
 
 	r.cfg.Metrics.StatusChanged(old.Status, out.Status)

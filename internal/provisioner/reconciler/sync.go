@@ -293,6 +293,8 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 			}
 		case lifecycle.Create:
 			return r.offer(ctx, scan, f, step)
+		case lifecycle.Replace:
+			return r.replacePV(ctx, scan, f, step)
 		case lifecycle.Withdraw, lifecycle.Delete:
 			return r.deletePV(ctx, f, step)
 		case lifecycle.ReportLoss:

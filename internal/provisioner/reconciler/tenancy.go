@@ -89,7 +89,8 @@ func (r *Reconciler) heir(ctx context.Context, f lifecycle.Facts) (*v1.Persisten
 	name := localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)
 	inherits := func(claim *v1.PersistentVolumeClaim) bool {
 		records := r.inheritances(claim)
-		mayBind := claim.Spec.VolumeName == "" || claim.Spec.VolumeName == name
+		// A claim that is bound has a PV of that name elsewhere, as after its disk was assigned on another node.
+		mayBind := claim.Spec.VolumeName == "" || claim.Spec.VolumeName == name && claim.Status.Phase != v1.ClaimBound
 		isOnlyInheritance := len(records) == 1 && records[0].ID == f.Record.ID
 		return claim.DeletionTimestamp == nil && mayBind && isOnlyInheritance
 	}

@@ -76,6 +76,7 @@ func TestProvisioner(t *testing.T) {
 		"jobs":                                testJobs,
 		"upstream's volumes in every phase":   testAdoption,
 		"a node that is recreated or renamed": testNewNode,
+		"a disk that moves to another node":   testMovedDisk,
 		"device selector":                     testDeviceSelector,
 		"directory volumes":                   testDirectories,
 		"reload":                              testReload,

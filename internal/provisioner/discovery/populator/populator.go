@@ -14,7 +14,7 @@
 // wipe, when a new PV might select the node by a new label, and every minute or two.
 //
 // Run starts one goroutine each for the Node, the StorageClasses, the PVs, the removal of labels, and
-// the scans of Verify and of ListPVs.
+// the scans of Verify and of ListPVs and ListOtherPVs.
 package populator
 
 import (
@@ -70,7 +70,7 @@ type Populator struct {
 	// completeSince is when the watch of all PVs first filled the cache. It is nil until then.
 	completeSince atomic.Pointer[time.Time]
 
-	all         *pvscan.Shared // finds all PVs of this node
+	all         *pvscan.Shared // finds all PVs of this node, and those of other nodes whose data may be here
 	watch       watchState
 	labels      *nodeLabels
 	mislabelled *pvQueue // PVs of other nodes that have this node's labels
@@ -85,7 +85,7 @@ func New(cfg Config) *Populator {
 		mislabelled:  newPVQueue(),
 		labels:       newNodeLabels(),
 	}
-	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: p.concernsNode})
+	p.all = pvscan.NewShared(cfg.Client, pvscan.Filter{Match: func(pv *v1.PersistentVolume) bool { return p.concernsNode(pv) || p.reappearsHere(pv) }})
 	p.hidden = pvscan.NewShared(cfg.Client, pvscan.Filter{Selector: localpv.LabelledSelector, Match: p.isHidden})
 	return p
 }

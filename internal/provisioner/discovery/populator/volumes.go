@@ -50,12 +50,24 @@ func (p *Populator) Verify(ctx context.Context, since time.Time) (bool, error) {
 	return p.labels.currentSince(since), nil
 }
 
-// ListPVs returns this node's PVs from a scan of all PVs that began at or after since. The result
-// is shared, and must not be modified. Run must be running.
+// ListPVs returns this node's PVs from a scan of all PVs that began at or after since. The PVs
+// are shared, and must not be modified. Run must be running.
 //
 // It fails while the watch is interrupted: only the watch can report a PV that a claim has used
 // and that is already deleted.
 func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error) {
+	pvs, err := p.scanAll(ctx, since)
+	return slices.DeleteFunc(pvs, func(pv *v1.PersistentVolume) bool { return !p.concernsNode(pv) }), err
+}
+
+// ListOtherPVs is ListPVs for the PVs of other nodes whose data may be on an entry of the cache's scan. Both share
+// their scans.
+func (p *Populator) ListOtherPVs(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error) {
+	pvs, err := p.scanAll(ctx, since)
+	return slices.DeleteFunc(pvs, p.concernsNode), err
+}
+
+func (p *Populator) scanAll(ctx context.Context, since time.Time) ([]*v1.PersistentVolume, error) {
 	since, err := p.watch.liveSince(since)
 	if err != nil {
 		return nil, err
@@ -70,7 +82,21 @@ func (p *Populator) ListPVs(ctx context.Context, since time.Time) ([]*v1.Persist
 	if i := slices.IndexFunc(pvs, p.isHidden); i >= 0 {
 		p.WatchAllPVs(pvs[i])
 	}
-	return pvs, nil
+	return slices.Clone(pvs), nil
+}
+
+// reappearsHere reports whether an entry of this node may have the data of the claim of pv.
+func (p *Populator) reappearsHere(pv *v1.PersistentVolume) bool {
+	id, ok := localpv.DataIdentity(pv)
+	if !ok {
+		return false
+	}
+	for _, e := range p.cfg.Cache.Scan().Entries {
+		if id.ReappearsAs(e.Identity) {
+			return true
+		}
+	}
+	return false
 }
 
 // concernsNode reports whether a pod on this node can use pv, or pv may have data here. The node may
