@@ -84,7 +84,9 @@ initContainers: []
 
 podAnnotations: {}
 podLabels: {}
-priorityClassName: ""
+# Only the provisioner can free the space of a deleted claim, so it must start and
+# keep running under disk pressure. Upstream's default is "".
+priorityClassName: system-node-critical
 nodeSelector: {}
 affinity: {}
 # For the cleanup Jobs too.

@@ -15,6 +15,7 @@ spec:
         app.kubernetes.io/instance: local-static-provisioner
     spec:
       serviceAccountName: local-static-provisioner
+      priorityClassName: system-node-critical # it frees the space of deleted claims, so it must run under disk pressure
       nodeSelector: {kubernetes.io/os: linux}
       containers:
         - name: provisioner

@@ -257,6 +257,17 @@ func TestUpstreamValues(t *testing.T) {
 	}
 }
 
+// Under disk pressure a kubelet admits only critical pods, and only the provisioner can erase the volume that has
+// filled the disk.
+func TestProvisionerIsAdmittedUnderPressure(t *testing.T) {
+	testenv.Need(t, "helm", "kubectl")
+	for _, line := range []string{systems[0].defaults(), kustomize + systems[0].base} {
+		if !strings.Contains(render(t, line), "priorityClassName: system-node-critical") {
+			t.Errorf("%s: the pods are not critical", line)
+		}
+	}
+}
+
 // permissions returns what the roles of a manifest grant, as "RESOURCE.GROUP VERB".
 func permissions(t *testing.T, manifest string) sets.Set[string] {
 	t.Helper()
