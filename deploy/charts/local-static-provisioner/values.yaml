@@ -57,6 +57,8 @@ kubeletPodsDir: /var/lib/kubelet/pods
 image: holdfast.local/local-volume-provisioner:{{ .Chart.AppVersion }}
 imagePullPolicy: ""
 imagePullSecrets: []
+# Additional flags of the provisioner, such as --v=2.
+additionalArgs: []
 
 nameOverride: ""
 fullnameOverride: ""

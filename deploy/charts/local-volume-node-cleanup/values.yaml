@@ -1,16 +1,24 @@
-# Upstream has no chart for this controller. The names follow the provisioner's
-# chart and the controller's flags; docs/cluster/provisioner.md explains them.
+# The names are those of upstream's chart for this controller, except where a
+# comment says "Holdfast only". docs/cluster/provisioner.md explains the settings.
 
 # Required: the classes whose data is lost with the node.
 storageClassNames: []
+# CSI drivers whose volumes of those classes count as local, as in --csi-drivers.
+csiDrivers: []
+# Those of csiDrivers whose deleted volumes lose their provisioner's finalizer.
+removeProvisionerFinalizer: []
 # How long a node must remain deleted before the claims on its volumes are deleted.
 pvcDeletionDelay: 60s
 stalePVDiscoveryInterval: 10s
-# Log what would be deleted, and delete nothing.
+# Holdfast only. Log what would be deleted, and delete nothing.
 dryRun: false
-# Additional flags.
+# Additional flags. args is Holdfast's other name for them, and both apply.
+additionalArgs: []
 args: []
-# Only the elected leader is active.
+metrics:
+  port: 8080
+  path: /metrics
+# Holdfast only. Only the elected leader is active.
 replicas: 1
 
 # "make images" builds this image. The value may be a template.
@@ -34,6 +42,7 @@ affinity: {}
 tolerations: []
 resources:
   requests: {cpu: 10m, memory: 50Mi}
+podSecurityContext: {}
 securityContext:
   runAsNonRoot: true
   readOnlyRootFilesystem: true

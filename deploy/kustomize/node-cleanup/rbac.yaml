@@ -13,7 +13,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumes, persistentvolumeclaims], verbs: [get, list, watch, delete]}
   - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
-  # To remove the finalizer of a directory volume, which its deleted node cannot.
+  # To remove the finalizer of a directory or CSI volume, which its deleted node cannot.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/collector"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -51,15 +52,20 @@ It replaces upstream's local-volume-node-cleanup, with the same flags.`,
 
 type options struct {
 	nodecleanup.Config
-	kubeconfig, endpoint string
-	logging              *goflags.Logging
-	printVersion         bool
+	kubeconfig, endpoint      string
+	drivers, finalizedDrivers []string
+	logging                   *goflags.Logging
+	printVersion              bool
 }
 
 func (o *options) addTo(f *pflag.FlagSet) {
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file; without it, the pod's service account is used")
 	f.StringVar(&o.endpoint, "kube-api-endpoint", "", "URL of the API server, in place of the one configured")
 	f.StringSliceVar(&o.Classes, "storageclass-names", nil, "storage classes whose volumes and claims may be deleted")
+	f.StringSliceVar(&o.drivers, "csi-drivers", nil, "CSI drivers whose volumes of those classes count as local, each as DRIVER or DRIVER=REF; "+
+		"REF says where a volume names its node: affinity, affinity:LABEL, annotation:KEY or attribute:KEY")
+	f.StringSliceVar(&o.finalizedDrivers, "remove-provisioner-finalizer", nil,
+		"drivers of --csi-drivers whose deleted volumes lose their provisioner's finalizer after --pvc-deletion-delay, without a call to the driver")
 	f.DurationVar(&o.ClaimDelay, "pvc-deletion-delay", time.Minute, "how long a node must stay deleted before the claims on its volumes are deleted")
 	f.DurationVar(&o.Interval, "stale-pv-discovery-interval", 10*time.Second, "how often unbound volumes of deleted nodes are deleted")
 	f.DurationVar(&o.Resync, "resync", 10*time.Minute, "resync period of the informers")
@@ -80,6 +86,9 @@ func (o *options) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if err := o.validate(); err != nil {
+		return err
+	}
+	if err := o.parseDrivers(); err != nil {
 		return err
 	}
 	o.MustElect = cmd.Flags().Changed("leader-elect")
@@ -116,6 +125,22 @@ func (o *options) validate() error {
 	check(o.Workers > 0, "--worker-threads must be at least 1, got %d", o.Workers)
 	check(strings.HasPrefix(o.MetricsPath, "/"), "--metrics-path must begin with a slash, got %q", o.MetricsPath)
 	return errors.Join(problems...)
+}
+
+func (o *options) parseDrivers() (err error) {
+	o.Drivers, err = collector.ParseDrivers(o.drivers)
+	if err != nil {
+		return fmt.Errorf("--csi-drivers: %w", err)
+	}
+	for _, name := range o.finalizedDrivers {
+		driver, ok := o.Drivers[name]
+		if !ok {
+			return fmt.Errorf("--remove-provisioner-finalizer: add %q to --csi-drivers too", name)
+		}
+		driver.RemoveFinalizer = true
+		o.Drivers[name] = driver
+	}
+	return nil
 }
 
 // findCluster sets the client configuration and the namespace of the Lease. It reads neither $KUBECONFIG

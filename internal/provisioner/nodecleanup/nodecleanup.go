@@ -36,6 +36,7 @@ type Config struct {
 	REST *rest.Config
 	// These are as in [collector.Config].
 	Classes                      []string
+	Drivers                      collector.Drivers
 	ClaimDelay, Interval, Resync time.Duration
 	Workers                      int
 	// DryRun only logs the deletions. It also disables leader election, because this replica could
@@ -80,6 +81,7 @@ func New(cfg Config) (*Controller, error) {
 		Client:     client,
 		Metadata:   nodes,
 		Classes:    cfg.Classes,
+		Drivers:    cfg.Drivers,
 		ClaimDelay: cfg.ClaimDelay,
 		Interval:   cfg.Interval,
 		Resync:     cfg.Resync,

@@ -187,6 +187,7 @@ func TestValues(t *testing.T) {
 		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
 		{chart: disks, set: "classes[0].name=a", wantErr: "class a needs a hostDir"},
 		{chart: disks, set: "classes[0].name=a,classes[0].hostDir=/a,classes[0].mountDir=/dev", wantErr: "taken by another hostDir"},
+		{chart: nodeCleanup, set: "storageClassNames={a},csiDrivers={b,c},removeProvisionerFinalizer={b,c}", want: "--remove-provisioner-finalizer=b,c"},
 		{chart: nodeCleanup, set: "replicas=1", wantErr: "storageClassNames: list the classes"},
 		{chart: metricsServer, set: "revisionHistoryLimit=0", want: "revisionHistoryLimit: 0"},
 		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},

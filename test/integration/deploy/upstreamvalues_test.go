@@ -27,8 +27,13 @@ func TestEveryUpstreamValueIsKnown(t *testing.T) {
 			tls.certManager.existingIssuer.name tls.certManager.labels tls.certManager.renewBefore tls.clusterDomain
 			tls.existingSecret.lookup tls.existingSecret.name tls.helm.certDurationDays tls.helm.lookup tls.type tmpVolume tolerations
 			topologySpreadConstraints updateStrategy`,
-		// Upstream's chart 2.9.0.
-		"local-static-provisioner": `additionalVolumeMounts additionalVolumes affinity classes fullnameOverride hostPID image
+		// Upstream's charts in January 2027, which followed 2.9.0.
+		nodeCleanup: `additionalArgs affinity csiDrivers fullnameOverride image imagePullPolicy imagePullSecrets metrics.path metrics.port
+			nameOverride nodeSelector podAnnotations podLabels podSecurityContext priorityClassName pvcDeletionDelay rbac.create
+			removeProvisionerFinalizer resources securityContext serviceAccount.create serviceAccount.name serviceMonitor.additionalLabels
+			serviceMonitor.enabled serviceMonitor.interval serviceMonitor.namespace serviceMonitor.relabelings stalePVDiscoveryInterval
+			storageClassNames tolerations`,
+		"local-static-provisioner": `additionalArgs additionalVolumeMounts additionalVolumes affinity classes fullnameOverride hostPID image
 			imagePullPolicy imagePullSecrets initContainers kubeConfigEnv labelsForPV livenessProbe minResyncPeriod mountDevVolume
 			nameOverride nodeLabels nodeSelector podAnnotations podLabels priorityClassName privileged provisionerNotReadyNodeTaintKey
 			rbac.create rbac.extraRules readinessProbe removeNodeNotReadyTaint resources securityContext serviceAccount.create

@@ -46,7 +46,11 @@ spec:
       containers:
         - name: provisioner
           image: {{ $image | quote }}
-          args: [--state-dir=/var/lib/holdfast-provisioner]
+          args:
+            - --state-dir=/var/lib/holdfast-provisioner
+            {{- range .Values.additionalArgs }}
+            - {{ quote . }}
+            {{- end }}
           env:
             - name: MY_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}

@@ -10,7 +10,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumes, persistentvolumeclaims], verbs: [get, list, watch, delete]}
   - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
-  # To remove the finalizer of a directory volume, which its deleted node cannot.
+  # To remove the finalizer of a directory or CSI volume, which its deleted node cannot.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
 ---
 {{ include "cleanup.binding" (dict "root" . "kind" "ClusterRole" "role" $name "name" $name) }}

@@ -8,7 +8,7 @@ metadata:
 spec:
   selector: {{- include "cleanup.selector" . | nindent 4 }}
   ports:
-    - {name: metrics, port: 8080, targetPort: metrics}
+    - {name: metrics, port: {{ .Values.metrics.port }}, targetPort: metrics}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -24,5 +24,6 @@ spec:
     matchLabels: {{- include "cleanup.selector" . | nindent 6 }}
   endpoints:
     - port: metrics
+      path: {{ quote .Values.metrics.path }}
       {{- include "cleanup.fields" (pick .Values.serviceMonitor "interval" "relabelings") | nindent 6 }}
 {{- end }}

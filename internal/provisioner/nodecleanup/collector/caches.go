@@ -29,7 +29,7 @@ type caches struct {
 func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 	cached := &caches{
 		nodes:   informer.New(c.cfg.Metadata, c.cfg.Metadata.Resource(nodesResource), &metav1.PartialObjectMetadata{}, informer.Options{Resync: c.cfg.Resync}),
-		volumes: &volumeCache{classes: c.cfg.Classes, byName: map[string]cachedVolume{}},
+		volumes: &volumeCache{classes: c.cfg.Classes, drivers: c.cfg.Drivers, byName: map[string]cachedVolume{}},
 	}
 	_, err := cached.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { changed.Notify() },
@@ -80,10 +80,11 @@ func (c *Collector) watchVolumes(ctx context.Context, volumes *volumeCache) {
 	listwatch.New(cfg).Run(ctx)
 }
 
-// A volumeCache is a [listwatch.Sink] for the local volumes of some storage classes. Unlike an
+// A volumeCache is a [listwatch.Sink] for the local and CSI volumes of some storage classes. Unlike an
 // informer, it never holds a whole list, nor a second copy of itself during a list.
 type volumeCache struct {
 	classes []string
+	drivers Drivers
 
 	mu     sync.Mutex // guards the fields below
 	byName map[string]cachedVolume
@@ -110,13 +111,14 @@ func (c *volumeCache) EndList() {
 }
 
 func (c *volumeCache) Put(pv *v1.PersistentVolume) {
-	if pv.Spec.Local == nil || !slices.Contains(c.classes, pv.Spec.StorageClassName) {
+	driver, ok := c.drivers.driverOf(pv)
+	if !ok || !slices.Contains(c.classes, pv.Spec.StorageClassName) {
 		c.Delete(pv) // An operator may have changed its class.
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.byName[pv.Name] = cachedVolume{newLocalVolume(pv), c.lists}
+	c.byName[pv.Name] = cachedVolume{newLocalVolume(pv, driver), c.lists}
 }
 
 func (c *volumeCache) Delete(pv *v1.PersistentVolume) {

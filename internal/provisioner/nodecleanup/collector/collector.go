@@ -28,14 +28,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// Config configures a Collector. All fields but Resync, ClaimDelay and DryRun are required.
+// Config configures a Collector. All fields but Drivers, Resync, ClaimDelay and DryRun are required.
 type Config struct {
 	Client kubernetes.Interface
 	// Metadata reads the metadata of nodes from the same API server as Client.
 	Metadata metadata.Interface
 	// Classes are the storage classes whose volumes may be deleted.
 	Classes []string
-	// ClaimDelay is how long a node must remain absent before a claim is deleted.
+	// Drivers are the CSI drivers whose volumes of those classes count as local volumes.
+	Drivers Drivers
+	// ClaimDelay is how long a node must remain absent before a claim is deleted, or a driver's finalizer is removed.
 	ClaimDelay time.Duration
 	// Interval is how often unbound volumes are deleted and failures are retried.
 	Interval time.Duration
@@ -63,7 +65,7 @@ func New(cfg Config) *Collector {
 // An orphan is a volume whose node is gone, with the progress of its cleanup.
 type orphan struct {
 	pv     *localVolume
-	due    time.Time // when the claim is to be deleted
+	due    time.Time // when the claim is to be deleted, or the finalizer to be removed
 	warned bool      // the event on the claim was emitted
 	failed bool      // the last step failed; retry at the next interval
 	done   bool      // nothing is left to do for the target
@@ -124,7 +126,7 @@ func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) o
 			uid = pv.claimUID
 		}
 		o := before[uid]
-		if o == nil {
+		if o == nil || o.pv.target != pv.target {
 			o = &orphan{due: now.Add(c.cfg.ClaimDelay)}
 		}
 		o.pv = pv
@@ -141,6 +143,8 @@ func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 		switch {
 		case o.done:
 			return true
+		case o.pv.target == targetFinalizer:
+			return !sweep || now.Before(o.due)
 		case o.failed, o.pv.target == targetVolume:
 			return !sweep
 		default:

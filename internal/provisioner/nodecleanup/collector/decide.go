@@ -21,15 +21,14 @@ type localVolume struct {
 	terminating     bool
 	waitsForNode    bool // see [waitsForNode]
 
-	affinity *v1.VolumeNodeAffinity
-	hosts    []string // see [hosts]
+	location
 
 	target   target
 	claim    types.NamespacedName // set for targetClaim, as is claimUID
 	claimUID types.UID
 }
 
-func newLocalVolume(pv *v1.PersistentVolume) *localVolume {
+func newLocalVolume(pv *v1.PersistentVolume, driver Driver) *localVolume {
 	v := &localVolume{
 		name:            pv.Name,
 		uid:             pv.UID,
@@ -37,9 +36,8 @@ func newLocalVolume(pv *v1.PersistentVolume) *localVolume {
 		phase:           pv.Status.Phase,
 		terminating:     pv.DeletionTimestamp != nil,
 		waitsForNode:    waitsForNode(pv),
-		affinity:        pv.Spec.NodeAffinity,
-		hosts:           hosts(pv),
-		target:          targetOf(pv),
+		location:        driver.locate(pv),
+		target:          targetOf(pv, driver),
 	}
 	if v.target == targetClaim {
 		v.claim = types.NamespacedName{Namespace: pv.Spec.ClaimRef.Namespace, Name: pv.Spec.ClaimRef.Name}
@@ -65,8 +63,8 @@ func newNodeSet(nodes []*metav1.PartialObjectMetadata) nodeSet {
 	return s
 }
 
-// lost reports whether the node of a volume is certainly gone: its affinity names hosts, none of
-// them exists, and no other node satisfies the affinity.
+// lost reports whether the node of a volume is certainly gone: the volume names hosts, none of
+// them exists, and no other node satisfies the affinity that names them.
 //
 // Weaker conditions are not sufficient. A zone may be temporarily empty, and a node that merely
 // lost a label still has its disks.
@@ -74,18 +72,22 @@ func (s nodeSet) lost(pv *localVolume) bool {
 	if len(pv.hosts) == 0 || s.hosts.HasAny(pv.hosts...) {
 		return false
 	}
-	selector, err := nodeaffinity.NewNodeSelector(pv.affinity.Required)
+	if pv.affinity == nil {
+		return true
+	}
+	selector, err := nodeaffinity.NewNodeSelector(pv.affinity)
 	if err != nil {
 		return false
 	}
 	return !slices.ContainsFunc(s.nodes, func(node *metav1.PartialObjectMetadata) bool {
-		return selector.Match(&v1.Node{ObjectMeta: node.ObjectMeta})
+		value, isLabelled := node.Labels[pv.label]
+		return isLabelled && slices.Contains(pv.hosts, value) || selector.Match(&v1.Node{ObjectMeta: node.ObjectMeta})
 	})
 }
 
-// hosts returns the hostnames that a volume's affinity allows, sorted. A node must satisfy all
+// hosts returns the values of a label that a volume's affinity allows, sorted. A node must satisfy all
 // expressions of a term, and any one of the terms.
-func hosts(pv *v1.PersistentVolume) []string {
+func hosts(pv *v1.PersistentVolume, label string) []string {
 	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
 		return nil
 	}
@@ -93,7 +95,7 @@ func hosts(pv *v1.PersistentVolume) []string {
 	for _, term := range pv.Spec.NodeAffinity.Required.NodeSelectorTerms {
 		var allowed sets.Set[string]
 		for _, e := range term.MatchExpressions {
-			if e.Key != v1.LabelHostname || e.Operator != v1.NodeSelectorOpIn {
+			if e.Key != label || e.Operator != v1.NodeSelectorOpIn {
 				continue
 			}
 			if values := sets.New(e.Values...); allowed == nil {
@@ -114,27 +116,32 @@ const (
 	targetNone target = iota
 	targetClaim
 	targetVolume
+	targetFinalizer // that of a CSI driver's provisioner
 )
 
 // targetOf says what to delete for a volume whose node is gone.
 //
-//	Bound ── claim deleted ─► Released, policy Delete ─► volume deleted
+//	Bound ── claim deleted ─► Released, policy Delete ─► volume deleted ─► finalizer removed, if the driver permits
 //	                      └─► Released, other policy: retained
 //	Available, any policy ─────────────────────────────► volume deleted
 //	Pending, Failed: retained
-func targetOf(pv *v1.PersistentVolume) target {
+func targetOf(pv *v1.PersistentVolume, driver Driver) target {
 	phase := pv.Status.Phase
 	isBeingBound := pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+	isReclaimable := phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete
+	hasFinalizer := slices.Contains(pv.Finalizers, volume.PVDeletionProtectionFinalizer)
 	switch {
 	case phase == v1.VolumeBound && pv.Spec.ClaimRef != nil:
 		return targetClaim
 	case pv.DeletionTimestamp != nil && waitsForNode(pv):
 		return targetVolume
+	case pv.DeletionTimestamp != nil && isReclaimable && hasFinalizer && driver.RemoveFinalizer:
+		return targetFinalizer
 	case pv.DeletionTimestamp != nil:
 		return targetNone
 	case phase == v1.VolumeAvailable && !isBeingBound:
 		return targetVolume
-	case phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete:
+	case isReclaimable:
 		return targetVolume
 	default:
 		return targetNone
@@ -145,7 +152,7 @@ func targetOf(pv *v1.PersistentVolume) target {
 const directoryProvisioner = "directory.holdfast.dev"
 
 // waitsForNode reports whether a volume has the finalizer that only the provisioner on its node
-// would remove. Finalizers of other provisioners are never removed.
+// would remove. For other provisioners, see [Driver.RemoveFinalizer].
 func waitsForNode(pv *v1.PersistentVolume) bool {
 	return pv.Annotations[volume.AnnDynamicallyProvisioned] == directoryProvisioner &&
 		slices.Contains(pv.Finalizers, volume.PVDeletionProtectionFinalizer)

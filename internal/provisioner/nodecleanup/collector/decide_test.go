@@ -66,7 +66,9 @@ func TestLost(t *testing.T) {
 		{"unknown: invalid value", anyOf(allOf(host("not a label"))), false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if got := nodes.lost(newLocalVolume(&v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{NodeAffinity: tc.affinity}})); got != tc.want {
+			pv := &v1.PersistentVolume{Spec: v1.PersistentVolumeSpec{NodeAffinity: tc.affinity}}
+			local, _ := Drivers{}.driverOf(pv)
+			if got := nodes.lost(newLocalVolume(pv, local)); got != tc.want {
 				t.Errorf("lost = %v, want %v", got, tc.want)
 			}
 		})

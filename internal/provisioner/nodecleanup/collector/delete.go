@@ -1,6 +1,7 @@
 package collector
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -15,9 +16,11 @@ import (
 )
 
 const (
-	// reasonNodeDeleted is upstream's reason for the warning on a claim.
-	reasonNodeDeleted = "ReferencedNodeDeleted"
-	component         = "local-volume-node-cleanup"
+	// These are upstream's reasons for the warnings on a claim and on a volume.
+	reasonNodeDeleted      = "ReferencedNodeDeleted"
+	reasonFinalizerRemoved = "ProvisionerFinalizerRemoved"
+
+	component = "local-volume-node-cleanup"
 	// requestTimeout prevents a hung API server from blocking the loop.
 	requestTimeout = time.Minute
 )
@@ -28,6 +31,11 @@ func (c *Collector) step(ctx context.Context, o *orphan) error {
 	defer cancel()
 	if o.pv.target == targetVolume {
 		err := c.deleteVolume(ctx, o.pv)
+		o.done = err == nil
+		return err
+	}
+	if o.pv.target == targetFinalizer {
+		err := c.abandonVolume(ctx, o.pv)
 		o.done = err == nil
 		return err
 	}
@@ -57,38 +65,39 @@ func (c *Collector) step(ctx context.Context, o *orphan) error {
 	return err
 }
 
-// announce emits a warning on a claim that is going to be deleted. The event is created directly,
-// because upstream's role lacks the patch permission that a recorder needs.
+// announce emits a warning on a claim that is going to be deleted.
 func (c *Collector) announce(ctx context.Context, o *orphan) {
 	if c.cfg.DryRun {
 		return
 	}
 	ref := o.pv.claim
 	node := strings.Join(o.pv.hosts, ", ")
-	now := metav1.Now()
 	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.name, "node", node)
 	log.Info("the node of a claim is gone", "duration", c.cfg.ClaimDelay)
-	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{
-		ObjectMeta: metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
-		InvolvedObject: v1.ObjectReference{
-			APIVersion: "v1",
-			Kind:       "PersistentVolumeClaim",
-			Namespace:  ref.Namespace,
-			Name:       ref.Name,
-			UID:        o.pv.claimUID,
-		},
-		Type:   v1.EventTypeWarning,
-		Reason: reasonNodeDeleted,
-		Message: fmt.Sprintf("Volume %s is on node %s, which was deleted. This claim will be deleted at %s unless the node returns.",
-			o.pv.name, node, o.due.UTC().Format(time.RFC3339)),
+	claim := v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: o.pv.claimUID}
+	message := fmt.Sprintf("Volume %s is on node %s, which was deleted. This claim will be deleted at %s unless the node returns.",
+		o.pv.name, node, o.due.UTC().Format(time.RFC3339))
+	if err := c.emitWarning(ctx, claim, reasonNodeDeleted, message); err != nil {
+		log.Warn("cannot create the event for a claim", "err", err)
+	}
+}
+
+// emitWarning creates an event directly, because upstream's role lacks the patch permission that a recorder needs.
+func (c *Collector) emitWarning(ctx context.Context, object v1.ObjectReference, reason, message string) error {
+	now := metav1.Now()
+	namespace := cmp.Or(object.Namespace, metav1.NamespaceDefault)
+	_, err := c.cfg.Client.CoreV1().Events(namespace).Create(ctx, &v1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: recordutil.GenerateEventName(object.Name, now.UnixNano()), Namespace: namespace},
+		InvolvedObject: object,
+		Type:           v1.EventTypeWarning,
+		Reason:         reason,
+		Message:        message,
 		Source:         v1.EventSource{Component: component},
 		FirstTimestamp: now,
 		LastTimestamp:  now,
 		Count:          1,
 	}, metav1.CreateOptions{})
-	if err != nil {
-		log.Warn("cannot create the event for a claim", "err", err)
-	}
+	return err
 }
 
 func (c *Collector) deleteClaim(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
@@ -131,12 +140,9 @@ func (c *Collector) deleteVolume(ctx context.Context, pv *localVolume) error {
 // finalizeAndDelete deletes a volume. It first removes the finalizer of the node's provisioner,
 // which is gone along with its node and would block the deletion forever.
 func (c *Collector) finalizeAndDelete(ctx context.Context, pv *localVolume) error {
-	volumes := c.cfg.Client.CoreV1().PersistentVolumes()
 	version := pv.resourceVersion
 	if pv.waitsForNode {
-		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`,
-			version, volume.PVDeletionProtectionFinalizer)
-		patched, err := volumes.Patch(ctx, pv.name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+		patched, err := c.removeFinalizer(ctx, pv)
 		if err != nil {
 			return fmt.Errorf("remove its finalizer: %w", err)
 		}
@@ -145,7 +151,41 @@ func (c *Collector) finalizeAndDelete(ctx context.Context, pv *localVolume) erro
 	if pv.terminating {
 		return nil
 	}
-	return volumes.Delete(ctx, pv.name, ifUnchanged(pv.uid, version))
+	return c.cfg.Client.CoreV1().PersistentVolumes().Delete(ctx, pv.name, ifUnchanged(pv.uid, version))
+}
+
+// abandonVolume completes the deletion of a CSI volume without its driver.
+func (c *Collector) abandonVolume(ctx context.Context, pv *localVolume) error {
+	node := strings.Join(pv.hosts, ", ")
+	log := c.cfg.Log.With("volume", pv.name, "node", node)
+	if c.cfg.DryRun {
+		log.Info("dry run: would remove the finalizer of a volume")
+		return nil
+	}
+	_, err := c.removeFinalizer(ctx, pv)
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		c.metrics.finalizersFailed.Inc()
+		return fmt.Errorf("remove the finalizer of volume %s: %w", pv.name, err)
+	}
+
+	c.metrics.finalizersRemoved.Inc()
+	log.Info("removed the finalizer of a volume")
+	object := v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolume", Name: pv.name, UID: pv.uid}
+	message := fmt.Sprintf("Node %s was deleted, so this volume no longer waits for its CSI driver, which has not deleted its storage.", node)
+	if err := c.emitWarning(ctx, object, reasonFinalizerRemoved, message); err != nil {
+		log.Warn("cannot create the event for a volume", "err", err)
+	}
+	return nil
+}
+
+// removeFinalizer removes the provisioner's finalizer, unless the volume has changed.
+func (c *Collector) removeFinalizer(ctx context.Context, pv *localVolume) (*v1.PersistentVolume, error) {
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`,
+		pv.resourceVersion, volume.PVDeletionProtectionFinalizer)
+	return c.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
 }
 
 func ifUnchanged(uid types.UID, resourceVersion string) metav1.DeleteOptions {

@@ -65,3 +65,4 @@ prometheusRule:
   enabled: true
   wipeDuration: 48h
   additionalLabels: {a: set-rule-label}
+additionalArgs: [--kube-api-burst=4005]

@@ -26,3 +26,8 @@ dryRun: true
 args: [--worker-threads=4002]
 replicas: 4003
 rbac: {create: true}
+csiDrivers: [set-driver, "set-other-driver=annotation:a|attribute:b"]
+removeProvisionerFinalizer: [set-driver]
+additionalArgs: [--resync=44m]
+metrics: {port: 4004, path: /set-metrics}
+podSecurityContext: {runAsUser: 4005}
