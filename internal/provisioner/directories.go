@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
@@ -28,6 +29,7 @@ func (p *Provisioner) addDirectories() (err error) {
 		EvictionThreshold: p.cfg.EvictionThreshold,
 		NoErase:           p.cfg.NoErase,
 		PVsAsOf:           p.watchedPVs,
+		Clone:             claimdata.Cloner{Gate: p.cfg.Gate}.Clone,
 		Events:            p.recorder,
 		Registerer:        p.cfg.Registerer,
 		Conditions:        p.metrics.Conditions,

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/cleanupjob"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/discoverer"
@@ -78,6 +79,8 @@ type Config struct {
 	// NodeID, RootDir and NewNode describe a standalone node; see [dirpool.Node].
 	NodeID, RootDir string
 	NewNode         bool
+	// Gate is that of a standalone node; see [claimdata.Cloner].
+	Gate *claimdata.Gate
 	// NoErase suspends every wipe of a disk and every deletion of a directory volume.
 	NoErase bool
 	// EvictionThreshold is optional; see [ondemand.Config].

@@ -38,6 +38,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	}
 	log := env.logger("provisioner")
 	owner := env.cfg.PoolNode(env.in)
+	gate := env.cfg.Gate(env.in)
 	p, err := provisioner.New(provisioner.Config{
 		Client:     api.admin,
 		NodeName:   env.cfg.NodeName,
@@ -51,6 +52,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 		NodeID:            owner.ID,
 		RootDir:           owner.Root,
 		NewNode:           owner.New,
+		Gate:              gate,
 		NoErase:           env.isFallback(),
 		EvictionThreshold: env.cfg.DiskEvictionThreshold,
 	})
@@ -67,7 +69,7 @@ func newStorage(env *environment, api *apiServer) (*storage, error) {
 	return &storage{
 		provisioner: p,
 		classes:     classes,
-		gate:        env.cfg.Gate(env.in),
+		gate:        gate,
 		volumes:     api.admin.CoreV1().PersistentVolumes(),
 		log:         log,
 	}, nil

@@ -51,7 +51,7 @@ func TestDataRecipes(t *testing.T) {
 
 	copying := r.section(page, "Trying something on a copy")
 	r.mustShell(copying[0])
-	query("test", "db", "update orders set item = 'broken' where item = 'teapot'", "UPDATE 1")
+	query("default", "db-copy", "update orders set item = 'broken' where item = 'teapot'", "UPDATE 1")
 	r.mustShell(copying[1])
 
 	out := r.mustShell(strings.Join(r.section(page, "Upgrading PostgreSQL to a new major version"), "\n"))

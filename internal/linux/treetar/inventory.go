@@ -216,6 +216,12 @@ func (i *Inventory) Digest() string {
 	return i.digest
 }
 
+// Equal reports whether two inventories have the same files with the same stamps. Unlike equal digests, that does
+// not rule out a change of a file that is not settled.
+func (i *Inventory) Equal(other *Inventory) bool {
+	return slices.EqualFunc(i.records, other.records, func(a, b *record) bool { return a.path == b.path && a.stamp == b.stamp })
+}
+
 // Usage returns what a copy of the files occupies.
 func (i *Inventory) Usage() (usage Usage) {
 	counted := map[inode]bool{}

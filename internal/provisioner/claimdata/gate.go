@@ -27,6 +27,7 @@
 //	plan.go        a restore or an import checks all its volumes, and changes nothing
 //	replace.go     it writes the new data beside the old, and commit.go swaps them
 //	copy.go        the new data comes from another volume of the node
+//	clone.go      a new claim starts as a copy of another, also in a cluster
 //	retain.go      the old data stays on its own filesystem, until expire.go or the provisioner erases it
 //	hide.go        containers must not reach that data
 //	replaced.go    an operator lists or erases it

@@ -91,27 +91,28 @@ func RemoveScratch(dir string) error {
 func (s *scratch) snapshot(path string) error { return qgroup.Snapshot(path, s.data()) }
 
 // canClone reports whether files in dir can be reflinked into s.
-func (s *scratch) canClone(dir string) bool {
-	source, err := os.Open(dir)
-	if err != nil {
-		return false
-	}
-	defer source.Close()
-	from, errFrom := mounttree.MountID(source)
-	to, errTo := mounttree.MountID(s.lock.File)
-	if errFrom != nil || errTo != nil || from != to {
-		return false
-	}
+func (s *scratch) canClone(dir string) bool { return canReflink(dir, s.lock.Name()) }
 
-	var files [2]*os.File
+// canReflink reports whether files in the directory from can be reflinked into the directory to.
+func canReflink(from, to string) bool {
+	var files [3]*os.File // from, and two files without names in to
 	for i := range files {
-		files[i], err = os.CreateTemp(s.lock.Name(), "probe")
+		path, flags := to, os.O_RDWR|unix.O_TMPFILE
+		if i == 0 {
+			path, flags = from, os.O_RDONLY
+		}
+		f, err := os.OpenFile(path, flags, 0o600)
 		if err != nil {
 			return false
 		}
-		defer files[i].Close()
+		defer f.Close()
+		files[i] = f
 	}
-	return unix.IoctlFileClone(int(files[0].Fd()), int(files[1].Fd())) == nil
+
+	source, errSource := mounttree.MountID(files[0])
+	target, errTarget := mounttree.MountID(files[1])
+	isOneMount := errSource == nil && errTarget == nil && source == target
+	return isOneMount && unix.IoctlFileClone(int(files[1].Fd()), int(files[2].Fd())) == nil
 }
 
 // flush writes the dirty pages of the whole filesystem to its disk.

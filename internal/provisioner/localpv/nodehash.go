@@ -75,7 +75,7 @@ func Mislabelled(pv *v1.PersistentVolume, node *v1.Node) bool {
 		return false
 	}
 	sameHash := func(name string) bool { return name != node.Name && maps.Equal(NodeLabels(name), own) }
-	return !slices.ContainsFunc(possibleNodeNames(pv), sameHash)
+	return !slices.ContainsFunc(PossibleNodeNames(pv), sameHash)
 }
 
 var trailingUID = regexp.MustCompile(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
@@ -90,8 +90,8 @@ func CreatorNames(pv *v1.PersistentVolume) []string {
 	return []string{trailingUID.ReplaceAllString(creator, ""), creator}
 }
 
-// possibleNodeNames returns the names that the affinity and the creator of pv suggest for its node.
-func possibleNodeNames(pv *v1.PersistentVolume) []string {
+// PossibleNodeNames returns the names that the affinity and the creator of pv suggest for its node.
+func PossibleNodeNames(pv *v1.PersistentVolume) []string {
 	names := CreatorNames(pv)
 	for _, term := range nodeTerms(pv) {
 		for _, requirement := range slices.Concat(term.MatchExpressions, term.MatchFields) {

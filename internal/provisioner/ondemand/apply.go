@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
@@ -112,11 +113,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	var adoptPath string
 	if v.dir == nil {
 		adoptPath, err = p.allocate(ctx, v, pools)
-		if errors.Is(err, errStale) {
-			return err
-		}
 		if err != nil {
-			return errors.Join(err, p.reschedule(ctx, v.claim))
+			return errors.Join(err, p.reschedule(ctx, v.claim, err))
 		}
 	}
 
@@ -138,6 +136,8 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 		return v.dir.Err
 	case v.dir.ClaimUID != "" && v.dir.ClaimUID != v.claim.UID:
 		return fmt.Errorf("the claim comes from an older backup, and its volume has been passed on to claim %s: delete the claim, which erases nothing", v.dir.Claim)
+	case v.dir.Pending && sourceOf(v.claim) != "":
+		detail = "a clone of claim " + sourceOf(v.claim) + "; " + describeLimit(v.dir)
 	case v.dir.Pending:
 		detail = describeLimit(v.dir)
 	default:
@@ -181,6 +181,9 @@ func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (a
 		return path, nil
 	}
 
+	if sourceOf(v.claim) != "" {
+		return "", p.clone(ctx, v, pools)
+	}
 	// The directory is created only if the other claims of a pod that waits for it fit on this node too.
 	if err := p.admitPod(ctx, v, pools); err != nil {
 		return "", err
@@ -229,12 +232,18 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 	return nil
 }
 
-// reschedule clears the selected node of a claim, so that the scheduler tries other nodes.
-func (p *Provisioner) reschedule(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
-	if p.cfg.SingleNode {
+// reschedule passes a claim on, if another node may do better after the error cause. It selects the node that the
+// error names, or else clears the selected node, so that the scheduler tries other nodes.
+func (p *Provisioner) reschedule(ctx context.Context, claim *corev1.PersistentVolumeClaim, cause error) error {
+	_, isWaitingClone := errors.AsType[*cloneWaitError](cause)
+	if p.cfg.SingleNode || isWaitingClone || errors.Is(cause, errStale) {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:null}}}`, claim.ResourceVersion, helpers.AnnSelectedNode)
+	node := "null"
+	if elsewhere, ok := errors.AsType[*otherNodeError](cause); ok {
+		node = strconv.Quote(elsewhere.node)
+	}
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:%s}}}`, claim.ResourceVersion, helpers.AnnSelectedNode, node)
 	_, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("return the claim to the scheduler: %w", err)
@@ -260,8 +269,8 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
 	// A pending directory has never had a PV. Whether an unmounted image file is empty is unknown, but no
-	// pod can have written to it without a PV.
-	isNew := v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached)
+	// pod can have written to it without a PV. A clone has files from the start.
+	isNew := v.dir != nil && v.dir.Pending && (v.dir.Empty || v.dir.Detached || sourceOf(v.claim) != "")
 	if isNew && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
 	}

@@ -7,7 +7,7 @@
 // therefore resumes after a crash at any point, and detects a directory without a PersistentVolume
 // as well as the reverse.
 //
-// Run's goroutine performs the syncs; volumes are purged in the background.
+// Run's goroutine performs the syncs; volumes are cloned and purged in the background.
 package ondemand
 
 import (
@@ -71,6 +71,9 @@ type Config struct {
 	// cluster. They must include every change up to the given version of one of them. It returns false if it cannot
 	// ensure that.
 	PVsAsOf func(context.Context, *corev1.PersistentVolume) ([]*corev1.PersistentVolume, bool)
+	// Clone creates the directory of a clone from its source as of one instant, or returns why it cannot now. Its warnings
+	// are for the claim's owner.
+	Clone func(context.Context, CloneRequest) (warnings []string, _ error)
 	// Pools identifies this node to its pools. Its ID defaults to NodeName.
 	Pools dirpool.Node
 	// NoErase leaves released volumes, the trash and unfinished purges as they are, even if space runs
@@ -102,6 +105,7 @@ type Provisioner struct {
 
 	// Only Run's goroutine uses these.
 	placement   placement
+	clones      cloner
 	disk        reader
 	trashClock  trashClock
 	reported    map[string]string // the last reported error, by volume
@@ -152,6 +156,7 @@ func New(cfg Config) (*Provisioner, error) {
 		meter:      meter{measured: changed},
 		inventory:  diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
 		placement:  placement{reservations: map[string]allowance{}, ceilings: map[string]allowance{}},
+		clones:     cloner{clone: cfg.Clone, events: cfg.Events, finished: changed, failures: map[string]cloneFailure{}},
 		purges:     purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
 		disk:       reader{node: cfg.Pools, checkHostDir: cfg.CheckHostDir, log: cfg.Log, timeout: diskTimeout},
 		readyErr:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
@@ -246,6 +251,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 	var informers sync.WaitGroup
 	defer informers.Wait()
 	defer p.purges.running.Wait()
+	defer p.clones.stop()
 	defer p.meter.running.Wait()
 	defer p.trashClock.stop()
 	defer p.withdraw(context.WithoutCancel(ctx))
@@ -291,7 +297,11 @@ func (p *Provisioner) Run(ctx context.Context) error {
 
 // observe reads the pools and the informers.
 func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
+	p.clones.collect()
 	pools := p.readPools(ctx)
+	for _, pool := range pools {
+		p.clones.reserveIn(pool)
+	}
 	p.trashClock.advance(pools)
 	pvs, claims := p.objects()
 	volumes := join(pools, pvs, claims)
@@ -309,6 +319,7 @@ func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 // sync executes the next step for every volume, and reports whether all succeeded.
 func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	pools, volumes := p.observe(ctx)
+	p.clones.prune(volumes)
 	ok = p.relievePressure(pools)
 	p.reserveImages(pools)
 	reported := map[string]string{}

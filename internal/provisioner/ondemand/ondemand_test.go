@@ -46,6 +46,7 @@ func TestCluster(t *testing.T) {
 		"no-capacity":    testNoCapacity,
 		"shared":         testSharedDirectory,
 		"two-claims":     testTwoClaims,
+		"clone":          testClone,
 		"withdrawal":     testWithdrawal,
 		"expansion":      testExpansion,
 		"deletion":       testDeletion,
@@ -154,6 +155,41 @@ func testTwoClaims(f *fixture) {
 	})
 	small.awaitVolumes(0)
 	large.awaitVolumes(2)
+}
+
+// The pod prefers another node than the source's, and has a further claim, which must follow the clone.
+func testClone(f *fixture) {
+	ctx, pods := f.t.Context(), f.admin.CoreV1().Pods("default")
+	home, other := f.agent("home", "10Mi"), f.agent("other", "100Mi")
+	source, _ := home.use("source")
+	f.awaitCapacities("100Mi", "9Mi")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: f.class}, Spec: corev1.PodSpec{
+		Containers:  []corev1.Container{{Name: "app", Image: "app"}},
+		Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+		Affinity: &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{PreferredDuringSchedulingIgnoredDuringExecution: []corev1.PreferredSchedulingTerm{{
+			Weight:     100,
+			Preference: corev1.NodeSelectorTerm{MatchFields: []corev1.NodeSelectorRequirement{{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{other.node}}}},
+		}}}},
+	}}
+	clone, err := f.claims.Create(ctx, withSource(newClaim("clone-copy", f.class, "1Mi"), source.Name), metav1.CreateOptions{})
+	f.must(nil, err)
+	f.must(f.claims.Create(ctx, newClaim("clone-scratch", f.class, "1Mi"), metav1.CreateOptions{}))
+	for _, name := range []string{"clone-scratch", clone.Name} {
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{
+			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name},
+		}})
+	}
+	f.Eventually("the pod is admitted", func(ctx context.Context) (bool, error) {
+		_, err := pods.Create(ctx, pod, metav1.CreateOptions{})
+		return err == nil, err
+	})
+	other.awaitEvent("ProvisioningFailed", "is on node "+home.node)
+	f.Eventually("the pod is on the source's node", func(ctx context.Context) (bool, error) {
+		pod, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+		return err == nil && pod.Spec.NodeName == home.node, err
+	})
+	f.must(os.Stat(filepath.Join(home.class.HostPath(dirName(clone)), "file")))
+	other.awaitVolumes(0)
 }
 
 func testWithdrawal(f *fixture) {
@@ -531,7 +567,7 @@ func (f *fixture) agent(name, capacity string) *agent {
 func (a *agent) start() {
 	p, err := New(Config{
 		Client: a.f.Clientset(a.f.kubeconfig), NodeName: a.node, Namespace: "default",
-		Events: a.events, Log: slog.New(slog.NewTextHandler(a.f.t.Output(), nil)),
+		Clone: copyFiles, Events: a.events, Log: slog.New(slog.NewTextHandler(a.f.t.Output(), nil)),
 	})
 	a.f.must(nil, err)
 	p.SetClasses(map[string]dirpool.Class{a.f.class: a.class})

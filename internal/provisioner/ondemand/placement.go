@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
@@ -124,22 +123,23 @@ func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.Persi
 		if name == first.Name {
 			continue
 		}
-		// The role grants list, but not get.
-		list, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(first.Namespace).List(ctx, metav1.ListOptions{
-			FieldSelector: fields.OneTermEqualSelector("metadata.name", name).String(),
-		})
+		claim, err := p.getClaim(ctx, first.Namespace, name)
 		if err != nil {
-			return nil, fmt.Errorf("get claim %s: %w", name, err)
+			return nil, err
 		}
-		for i := range list.Items {
-			claim := &list.Items[i]
-			node := claim.Annotations[helpers.AnnSelectedNode]
-			pool := poolFor(pools, claim)
-			mayUseThisNode := node == "" || node == p.cfg.NodeName
-			lacksDirectory := pool != nil && pool.Volumes[dirName(claim)] == nil
-			if needsVolume(claim) && mayUseThisNode && lacksDirectory {
-				claims = append(claims, claim)
-			}
+		if claim == nil {
+			continue
+		}
+		if err := p.checkFollowsClone(ctx, claim, pools); err != nil {
+			return nil, err
+		}
+
+		node := claim.Annotations[helpers.AnnSelectedNode]
+		pool := poolFor(pools, claim)
+		mayUseThisNode := node == "" || node == p.cfg.NodeName
+		lacksDirectory := pool != nil && pool.Volumes[dirName(claim)] == nil
+		if needsVolume(claim) && mayUseThisNode && lacksDirectory {
+			claims = append(claims, claim)
 		}
 	}
 	return claims, nil

@@ -310,8 +310,8 @@ func checkClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageCla
 		return errors.New("spec.accessModes: a directory is on one node; request ReadWriteOnce, which pods of that node can share")
 	case spec.Selector != nil:
 		return errors.New("spec.selector: it selects among existing volumes; omit it to provision a new one")
-	case spec.DataSource != nil || spec.DataSourceRef != nil:
-		return errors.New("spec.dataSource: a directory volume starts empty; fill it from an init container")
+	case (spec.DataSource != nil || spec.DataSourceRef != nil) && sourceOf(claim) == "":
+		return errors.New("spec.dataSource: a directory volume can only be a clone of a PersistentVolumeClaim in its own namespace; fill it from an init container")
 	case spec.VolumeAttributesClassName != nil && *spec.VolumeAttributesClassName != "":
 		return errors.New("spec.volumeAttributesClassName: a directory volume has no attributes; omit it")
 	default:

@@ -19,6 +19,7 @@ import (
 
 // Reasons of events on claims, as emitted by the CSI external-provisioner and external-resizer.
 const (
+	reasonProvisioning    = "Provisioning"
 	reasonProvisioned     = "ProvisioningSucceeded"
 	reasonProvisionFailed = "ProvisioningFailed"
 	reasonResized         = "VolumeResizeSuccessful"
@@ -144,6 +145,8 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 		return lifecycle.StateVanished, err.Error()
 	case err != nil:
 		return lifecycle.StateFailed, err.Error()
+	case s == provision && v.dir == nil && sourceOf(v.claim) != "":
+		return lifecycle.StateOffered, "it is being cloned from claim " + sourceOf(v.claim)
 	case s == provision:
 		return lifecycle.StateOffered, ""
 	case v.pv != nil && Adopted(v.pv) && v.pv.Status.Phase == corev1.VolumeReleased:
