@@ -21,6 +21,9 @@ type Config struct {
 	Client kubernetes.Interface
 	// Affects reports whether the data in a subPath of a claim, or of a path of the host, was replaced.
 	Affects func(volume, subPath string) bool
+	// Excludes reports whether the caller keeps all pods of a claim from starting. The restart of such a pod would never
+	// end, and its phase may be Running all the same, as after a reboot.
+	Excludes func(claim string) bool
 	// RestartPod restarts the containers of a pod.
 	RestartPod func(ctx context.Context, namespace, name string) error
 	Step       func(text string)
@@ -35,7 +38,7 @@ func Restart(ctx context.Context, cfg Config) error {
 	var errs []error
 	for i := range pods.Items {
 		pod := &pods.Items[i]
-		if !reads(pod, cfg.Affects) {
+		if !cfg.reads(pod) {
 			continue
 		}
 		cfg.Step(fmt.Sprintf("restarting pod %s/%s, which reads the replaced data", pod.Namespace, pod.Name))
@@ -46,9 +49,11 @@ func Restart(ctx context.Context, cfg Config) error {
 	return errors.Join(errs...)
 }
 
-func reads(pod *corev1.Pod, affects func(volume, subPath string) bool) bool {
+func (cfg Config) reads(pod *corev1.Pod) bool {
 	if pod.DeletionTimestamp != nil || pod.Status.Phase != corev1.PodRunning {
 		return false
 	}
-	return slices.ContainsFunc(control.MountsOf(pod.Namespace, &pod.Spec), func(m control.Mount) bool { return affects(m.Volume, m.SubPath) })
+	mounts := control.MountsOf(pod.Namespace, &pod.Spec)
+	isExcluded := slices.ContainsFunc(mounts, func(m control.Mount) bool { return cfg.Excludes(m.Volume) })
+	return !isExcluded && slices.ContainsFunc(mounts, func(m control.Mount) bool { return cfg.Affects(m.Volume, m.SubPath) })
 }

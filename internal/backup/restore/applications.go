@@ -222,7 +222,7 @@ func (f filling) restartReaders(ctx context.Context, a nodeaccess.Access, plan *
 	client, err := a.Client()
 	if err == nil {
 		agent := control.NewClient(f.Instance.ControlSocket())
-		err = readers.Restart(ctx, readers.Config{Client: client, Affects: plan.Affects, RestartPod: agent.RestartPod, Step: f.Progress.Step})
+		err = readers.Restart(ctx, readers.Config{Client: client, Affects: plan.Affects, Excludes: plan.Excludes, RestartPod: agent.RestartPod, Step: f.Progress.Step})
 	}
 	if err != nil {
 		f.Progress.Step(fmt.Sprintf("Warning: a pod may still see the former data: %v", err))

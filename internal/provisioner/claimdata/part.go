@@ -204,6 +204,13 @@ func (p *Plan) stagesIn(c *Change) (paths []string) {
 	return paths
 }
 
+// Excludes reports whether no pod of a claim runs while the plan is applied. It is false for a path of the host.
+func (p *Plan) Excludes(name string) bool {
+	return !filepath.IsAbs(name) && slices.ContainsFunc(p.Changes, func(c *Change) bool {
+		return c.writes() && !c.isPartial() && slices.Contains(c.claims(), name)
+	})
+}
+
 // Affects reports whether a pod that mounts a subPath of a claim, or of a path of the host, sees data that the plan
 // replaces. subPath may be "".
 func (p *Plan) Affects(name, subPath string) bool {
