@@ -116,7 +116,7 @@ func TestBackupOfAnotherDirectory(t *testing.T) {
 	n.holdfast("stop", "site")
 
 	disktest.Unmount(t, library+"/disk")
-	n.fails("holdfast backup --now", "it lacks "+library+": "+library+" was moved or replaced")
+	n.fails("holdfast backup --now", "it lacks "+library+"/disk: the disk of "+library+"/disk is not mounted")
 	mountDisk()
 	n.fails("holdfast backup --now", library+"/disk was moved or replaced")
 
