@@ -45,6 +45,9 @@ func (s *volumeView) problemOf(ctx context.Context, e change, losses []finding, 
 	case len(found.Move.ImageData) > 0 && found.Move.Err != nil && !errors.As(found.Move.Err, new(*foreignError)):
 		remedy = shellword.Remedyf("correct the edit, because %s; or copy %s yourself, and then run %q",
 			found.Move.Err.Error(), found.Move.ImageData[0].Dir, shellword.Command("holdfast start", e.Application).Flag("--without-data"))
+	case errors.Is(found.Move.Err, errMustStay):
+		remedy = found.editRemedy() + shellword.Remedyf("; %s; to use them all the same, run %q, merge the files that differ by hand, and then run %q",
+			found.Move.Err.Error(), shellword.Command("holdfast stop", e.Application), shellword.Command("holdfast start", e.Application).Flag("--without-data"))
 	case slices.ContainsFunc(losses, lacksDisk):
 		remedy = "mount the disk; " + WithoutDataRemedy(e.Application)
 	}
@@ -133,9 +136,6 @@ func (p MovePlan) remedy(application string) shellword.Remedy {
 	switch {
 	case errors.Is(p.Err, errNoCopy):
 		return ""
-	case errors.Is(p.Err, errMustStay):
-		return shellword.Remedyf("; %s: to join both, run %q, merge the files that differ by hand, and then start without the old data",
-			p.Err.Error(), shellword.Command("holdfast stop", application))
 	case needsOverwrite:
 		return shellword.Remedyf("; or, to move the data, %srun %q, which puts the present files of %s into the trash, such as %q",
 			first, MoveCommand(application).Flag("--overwrite"), overwrite.target, shorten(overwrite.names[0]))

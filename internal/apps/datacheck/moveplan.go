@@ -74,9 +74,12 @@ func (s *volumeView) planMoves(ctx context.Context, e change, findings []finding
 		p.unstoppable = append(p.unstoppable, filter(slices.Concat(others, f.ownWriters), func(key manifest.Key) bool {
 			return rollout.IsJob(key) || rollout.IsStaticPod(key)
 		})...)
+		// What a workload writes is its own data, even if the files look like an outdated copy.
+		users := s.mountsOfPart(e, m.To, m.From)
+		hasOwnData := len(f.foreign) > 0 || (f.outcome == held && slices.ContainsFunc(users, poddata.Mount.WritesData))
 		switch {
 		case f.next.isEmpty():
-		case len(f.foreign) > 0 && s.isInUse(e, m.To, m.From):
+		case hasOwnData && len(users) > 0:
 			p.Err = cmp.Or(p.Err, fmt.Errorf("a workload uses the files in %s, so %w", m.To, errMustStay))
 		case len(f.foreign) > 0 && !e.Overwrite:
 			errForeign = &foreignError{source: m.From, target: m.To, names: f.foreign}
@@ -171,11 +174,11 @@ func newClaimIn(docs []manifest.Document, name types.NamespacedName) *control.Ne
 	return &control.NewClaim{Labels: claim.Labels, Annotations: claim.Annotations, Spec: claim.Spec}
 }
 
-// isInUse reports whether a workload mounts a volume or a part of it before the edit, even if it is stopped. The part
-// except does not count.
-func (s *volumeView) isInUse(e change, volume, except poddata.Location) bool {
+// mountsOfPart returns the mounts of a volume or of a part of it before the edit, even those of stopped workloads. The
+// part except does not count.
+func (s *volumeView) mountsOfPart(e change, volume, except poddata.Location) []poddata.Mount {
 	volume, except = s.dirs.Resolve(volume), s.dirs.Resolve(except)
-	return slices.ContainsFunc(rollout.MountsOf(slices.Concat(e.Before, e.Neighbors)...), func(m poddata.Mount) bool {
+	return filter(rollout.MountsOf(slices.Concat(e.Before, e.Neighbors)...), func(m poddata.Mount) bool {
 		mounted := s.dirs.Resolve(m.Location)
 		return m.Location != "" && volume.Contains(mounted) && (!volume.Contains(except) || !except.Contains(mounted))
 	})

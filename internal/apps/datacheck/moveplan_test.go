@@ -1,6 +1,7 @@
 package datacheck
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -138,6 +139,18 @@ func TestMoveKeepsTheFilesOfAnotherWorkload(t *testing.T) {
 	}
 	if got := string(n.check(History{}, runs("app", "app", "/data=host:new")).Problems[0].Hint); !strings.Contains(got, "merge") || strings.Contains(got, "copy all") {
 		t.Errorf("got the remedy %q, want no copy over the other workload's files", got)
+	}
+}
+
+func TestOutdatedCopyIsReplacedUnlessAWorkloadWritesIt(t *testing.T) {
+	for mount, isRejected := range map[string]bool{"/data=host:new": true, "/data=host:new,readOnly: true": false} {
+		n := newDataNode(t, runs("app", "app", "/data=host:old"))
+		n.others = n.parse(runs("other", "other", mount))
+		n.shell("mkdir new; echo theirs >new/db; touch -d yesterday new/db new; echo newer data >old/db")
+		err := n.check(History{PlansMove: true}, runs("app", "app", "/data=host:new")).Move.Check()
+		if errors.Is(err, errMustStay) != isRejected || (!isRejected && err != nil) {
+			t.Errorf("%s: got %v, want rejected %t", mount, err, isRejected)
+		}
 	}
 }
 
