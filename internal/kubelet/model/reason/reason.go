@@ -37,7 +37,7 @@ const (
 // the corresponding event.
 const Evicted = "Evicted"
 
-// OutOf, followed by the name of a resource, is the reason of a pod that does not fit on the node.
+// OutOf begins the reason of a pod that does not fit on the node. The name of a resource follows.
 const OutOf = "OutOf"
 
 // Other reasons of pods that the node terminated or rejected.

@@ -18,7 +18,7 @@ func TestResizeMemory(t *testing.T) {
 	h := newHost(t)
 	v := memory(mib)
 	path := setUp(t, h, v)
-	resize := func(size int64) error { return h.ResizeMemory(uid, v.ID.Dir, size) }
+	resize := func(size int64) error { return h.ResizeMemory(uid, v.Dir, size) }
 	options := func() string {
 		mounts, err := mounttable.Read(mountinfo.SingleEntryFilter(path))
 		testkit.Must(t, err)
