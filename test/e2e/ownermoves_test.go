@@ -87,7 +87,7 @@ func (o *owner) moveByCopy() {
 		testkit.WriteFile(o.t, a.HostPath+"/PG_VERSION", "unfinished")
 		o.mustShell("cp -a " + oldUploads + " " + a.Uploads)
 		o.holdfast("restart") // the agent
-		o.awaitState(name, "Held", "compared only while no pod can write")
+		o.awaitState(name, "Held", "missing or different")
 		o.verifyRecords(a)
 		o.upload(a, "late")
 
