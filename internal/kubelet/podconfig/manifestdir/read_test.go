@@ -52,7 +52,7 @@ func lines(s Set) []string {
 
 func TestRead(t *testing.T) {
 	files := map[string]string{
-		"m/a.yaml": word("a"), "m/a.yaml.bak": word("a"), "m/.b.yaml": word("b"), "m/sub/c.yml": word("c"), "m/sub/d.json": "{",
+		"m/a.yaml": word("a"), "m/a.yaml.bak": word("a"), "m/.b.yaml": word("b"), "m/sub/c.yml": word("c"), "m/sub/d.json": `{"apiVersion": "v1", "kind": "Pod",`,
 		"other/a.yaml": word("a"), "other/e.yaml": word("e"), "f.txt": word("f"),
 	}
 	for name, test := range map[string]struct {
