@@ -101,6 +101,8 @@ type mount struct {
 	readOnly bool
 }
 
+func (m mount) storesData() bool { return !m.readOnly && m.kind == volume }
+
 // generate creates the directories, disks and symlinks of a random host in top.
 func (h *host) generate(top string) {
 	h.top, h.root, h.srv, h.disk = top, top+"/node", top+"/srv", top+"/mnt/disk"
@@ -322,9 +324,13 @@ func (h *host) itemAt(path string) (found *item) {
 func (h *host) around(it *item) *item { return h.itemAt(filepath.Dir(it.path)) }
 
 // writers returns the applications that store data in an item, through a mount of it or of a directory above it.
-func (h *host) writers(it *item) (apps []*app) {
+// A mount above all the data of the restored application does not count.
+func (h *host) writers(it *item, restored *app) (apps []*app) {
+	isAboveAll := func(m mount) bool {
+		return !slices.ContainsFunc(restored.mounts, func(own mount) bool { return own.storesData() && !fspath.Below(own.path, m.path) })
+	}
 	for _, a := range h.apps {
-		if slices.ContainsFunc(a.mounts, func(m mount) bool { return !m.readOnly && m.kind == volume && fspath.Within(it.path, m.path) }) {
+		if slices.ContainsFunc(a.mounts, func(m mount) bool { return m.storesData() && fspath.Within(it.path, m.path) && !isAboveAll(m) }) {
 			apps = append(apps, a)
 		}
 	}

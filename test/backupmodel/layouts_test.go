@@ -116,6 +116,12 @@ var layouts = []layout{
 		b.writes(a.dir + "/site/db")
 		b.writes(b.dir + "/config")
 	}},
+	{"file-share", anyHost, func(a *app) {
+		a.writes(a.srv + "/share")
+		b := a.addPeer()
+		b.writes(a.srv + "/share/config")
+		b.writes(a.srv + "/share/db")
+	}},
 	{"hard-links", anyHost, func(a *app) {
 		library := a.writes(a.disk + "/media")
 		a.writes(a.disk + "/media/downloads").importer = library

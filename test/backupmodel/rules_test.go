@@ -184,7 +184,7 @@ func (r *restore) ofApplication(a *app) func(*item) outcome {
 		if outer := r.around(it); it.kind == manifest && outer != nil {
 			it = outer
 		}
-		if it.kind == volume && slices.Equal(r.writers(it), []*app{a}) {
+		if it.kind == volume && slices.Equal(r.writers(it, a), []*app{a}) {
 			return restored
 		}
 		return unchanged
@@ -331,7 +331,7 @@ func (r *restore) needsNoManualStep(output string) {
 // namesOtherWriters checks that the restore of an application says whose data it has left.
 func (r *restore) namesOtherWriters(a *app, output string) {
 	for _, it := range r.items {
-		writers := r.writers(it)
+		writers := r.writers(it, a)
 		for _, other := range writers {
 			if it.kind == volume && other != a && slices.Contains(writers, a) && !strings.Contains(output, "application "+other.name) {
 				r.violation("it has left %v, and does not name application %s", it, other.name)

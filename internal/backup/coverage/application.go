@@ -46,6 +46,9 @@ type Locator func(volume, subPath string) string
 //   - the place is left if another application writes /srv/wiki or /srv;
 //   - otherwise it is restored, but without /srv/wiki/db if another application writes that.
 //
+// A mount above everything that the wiki writes does not count. It is a file share or the like, and would leave the
+// wiki without any data of its own.
+//
 // The annotations of host paths change the first rule. A place whose backup the application requests is always its own.
 // A request by another application counts as writing. By excluding a directory above the place, as a file manager may,
 // another application declares that it has no data there.
@@ -58,10 +61,15 @@ func OfApplication(app control.Application, all []control.Application, locate Lo
 	}
 
 	data := ApplicationData{Only: map[string][]string{}, Foreign: map[string]map[string]string{}}
+	places := placesOf(app, locate)
+	for i, p := range places {
+		places[i].location = filepath.Join(locate(p.volume, ""), p.subPath) // A restore follows no symlink inside a volume.
+	}
 	var own, left []place
-	for _, p := range placesOf(app, locate) {
-		p.location = filepath.Join(locate(p.volume, ""), p.subPath) // A restore follows no symlink inside a volume.
-		user := slices.IndexFunc(others, func(other place) bool { return other.uses(p.location) })
+	for _, p := range places {
+		user := slices.IndexFunc(others, func(other place) bool {
+			return other.uses(p.location) && (!p.writes || !other.isAboveAllWritten(places))
+		})
 		switch {
 		case p.isExcluded && !p.isRequested:
 		case p.isRequested || user < 0:
@@ -155,6 +163,11 @@ func (p place) uses(location string) bool {
 		return p.writes || p.isRequested
 	}
 	return fspath.Within(location, p.location) && p.writes && (!p.isExcluded || p.isRequested)
+}
+
+// isAboveAllWritten reports whether each of the places that an application writes is below p.
+func (p place) isAboveAllWritten(places []place) bool {
+	return !slices.ContainsFunc(places, func(q place) bool { return q.writes && !q.isExcluded && !fspath.Below(q.location, p.location) })
 }
 
 // placesOf returns the places of an application in its claims, and in the host paths that concern backups. A volume

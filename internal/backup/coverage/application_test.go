@@ -40,17 +40,20 @@ func TestOfApplication(t *testing.T) {
 	for name, test := range map[string]struct{ own, other, want string }{
 		"its own":                    {"/a /b=live /c=exclude", "/d /a:ro", "[/a /b] map[] map[] []"},
 		"a download directory":       {"/a /dl", "/dl", "[/a] map[] map[] [/dl]"},
-		"only a system path is left": {"/etc/localtime /srv/db", "/srv", "[] map[] map[] [/srv/db]"},
+		"only a system path is left": {"/etc/localtime /srv/db", "/srv/db", "[] map[] map[] [/srv/db]"},
 		"it has asked for that":      {"/dl=live", "/dl", "[/dl] map[] map[] []"},
 		"only the other has asked":   {"/a", "/a=live:ro", "[] map[] map[] [/a]"},
-		"the other writes above":     {"/media/dl", "/media", "[] map[] map[] [/media/dl]"},
+		"the other writes above":     {"/a /media/dl", "/media", "[/a] map[] map[] [/media/dl]"},
+		"a file share has it all":    {"/srv/a /srv/b", "/srv", "[/srv/a /srv/b] map[] map[] []"},
+		"a file share and a library": {"/srv/a /srv/media/tv", "/srv /srv/media", "[/srv/a] map[] map[] [/srv/media/tv]"},
+		"it reads below a share":     {"ns/c#a ns/c#media:ro", "ns/c", "[ns/c] map[ns/c:[a]] map[ns/c:map[media:other]] [media in ns/c]"},
 		"a file manager excludes it": {"/srv/db", "/srv=exclude / /var/log", "[/srv/db] map[] map[] []"},
 		"the other writes inside":    {"/site=live", "/site/blog /site/logo:ro", "[/site] map[] map[/site:map[blog:other]] []"},
 		"through a symlink":          {"/a /data/dl", "/link/dl", "[/a] map[] map[] [/data/dl]"},
 		"subPaths of a claim":        {"ns/c#wiki ns/c#wiki/db", "ns/c#db ns/c:ro", "[ns/c] map[ns/c:[wiki]] map[ns/c:map[db:other]] []"},
 		"one subPath is shared":      {"ns/c#wiki ns/c#dl", "ns/c#dl", "[ns/c] map[ns/c:[wiki]] map[ns/c:map[dl:other]] [dl in ns/c]"},
 		"it reads another's claim":   {"ns/c:ro ns/d", "ns/c", "[ns/d] map[] map[] [ns/c]"},
-		"a claim in a host path":     {"ns/pv", "/data", "[] map[] map[] [ns/pv]"},
+		"a claim in a host path":     {"ns/pv ns/d", "/data", "[ns/d] map[] map[] [ns/pv]"},
 		"a link out of the volume":   {"/a", "ns/c#escape", "[/a] map[] map[] []"},
 	} {
 		app := mounting("app", strings.Fields(test.own)...)
@@ -62,7 +65,7 @@ func TestOfApplication(t *testing.T) {
 }
 
 // Without annotations, the restore of an application replaces a file exactly if the application mounts it, and no
-// other application can write it.
+// other application can write it, apart from through a mount above all of the application's.
 func TestRestoreReplacesOnlyOwnFiles(t *testing.T) {
 	volumes := []string{"/data", "/link", "/data/a", "/link/b", "ns/pv", "ns/c", "ns/d"}
 	subPaths := []string{"", "a", "b", "a/a", "a/b"}
@@ -89,11 +92,18 @@ func TestRestoreReplacesOnlyOwnFiles(t *testing.T) {
 				return isInScope && !slices.ContainsFunc(slices.Collect(maps.Keys(data.Foreign[volume])), has)
 			})
 		}
+		isShare := func(m control.Mount) bool {
+			return !slices.ContainsFunc(apps[0].Mounts, func(own control.Mount) bool {
+				return !fspath.Below(locate(own.Volume, own.SubPath), locate(m.Volume, m.SubPath))
+			})
+		}
 		for _, volume := range volumes {
 			for _, subPath := range subPaths {
 				file := locate(volume, subPath) + "/file"
 				writes := func(app control.Application) bool {
-					return slices.ContainsFunc(app.Mounts, func(m control.Mount) bool { return m.Writable && fspath.Within(file, locate(m.Volume, m.SubPath)) })
+					return slices.ContainsFunc(app.Mounts, func(m control.Mount) bool {
+						return m.Writable && fspath.Within(file, locate(m.Volume, m.SubPath)) && !isShare(m)
+					})
 				}
 				if got, want := isReplaced(file), writes(apps[0]) && !slices.ContainsFunc(apps[1:], writes); got != want {
 					t.Fatalf("seed %d: %s is replaced: got %t, want %t\n%+v\n%+v", seed, file, got, want, apps, data)
