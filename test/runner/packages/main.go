@@ -4,7 +4,7 @@
 // among the layers, by what they import.
 //
 // The race detector needs a second build of all that a test links. With -changed, a package that links the clientset
-// gets the detector only if one of its files has changed, and always runs without it.
+// gets the detector only if it is among the most changed ones, and always runs without it.
 package main
 
 import (
@@ -32,6 +32,10 @@ const (
 	// two threads fire timers at once (go.dev/issue/78156). Such packages run with -cpu 1.
 	synctest = "testing/synctest"
 )
+
+// maxChanged limits the time of a run after a wide change. On two cores, the detector takes about half a minute for
+// each package that links the clientset.
+const maxChanged = 12
 
 // A layer is one invocation of go test by test/runner/run.
 type layer struct {
@@ -92,20 +96,28 @@ func run(ctx context.Context, l layer, changedList string) error {
 	return nil
 }
 
-// markChanges limits the race detector to the changed packages, among those that link the clientset. files are
-// relative to the module's directory. A file in testdata belongs to the package above it.
+// markChanges limits the race detector to the packages with the most changed files, among those that link the
+// clientset. files are relative to the module's directory. A file in testdata belongs to the package above it.
 func markChanges(all []pkg, files []string) {
-	changed := map[string]bool{}
+	changed := map[string]int{}
 	for _, file := range files {
 		dir, _, isData := strings.Cut(file, "/testdata/")
 		if !isData {
 			dir = path.Dir(file)
 		}
-		changed[module+dir] = true
+		changed[module+dir]++
 	}
+
+	var candidates []*pkg
 	for i, p := range all {
 		all[i].isSelective = p.links(clientset)
-		all[i].hasChanged = changed[p.path]
+		if all[i].isSelective && !p.links(registries) && changed[p.path] > 0 {
+			candidates = append(candidates, &all[i])
+		}
+	}
+	slices.SortStableFunc(candidates, func(a, b *pkg) int { return changed[b.path] - changed[a.path] })
+	for _, p := range candidates[:min(len(candidates), maxChanged)] {
+		p.hasChanged = true
 	}
 }
 

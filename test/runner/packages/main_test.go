@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"go/build"
 	"io/fs"
 	"os"
@@ -110,5 +111,21 @@ func TestChangedPackages(t *testing.T) {
 				t.Errorf("got the layers %v, want %v", got, test.want)
 			}
 		})
+	}
+}
+
+func TestWideChangeIsLimitedToTheMostChangedPackages(t *testing.T) {
+	var all []pkg
+	var files []string
+	for i := range maxChanged + 2 {
+		dir := fmt.Sprintf("internal/p%d", i)
+		all = append(all, pkg{path: module + dir, deps: []string{clientset}})
+		files = append(files, slices.Repeat([]string{dir + "/a.go"}, i+1)...)
+	}
+	markChanges(all, files)
+
+	everyPath := layers["norace"].paths(all)
+	if got := layers["race"].paths(all); len(everyPath) != len(all) || !slices.Equal(got, everyPath[2:]) {
+		t.Errorf("got %v with the race detector and %v without it, want all but the first two, and all", got, everyPath)
 	}
 }
