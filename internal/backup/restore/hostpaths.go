@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
@@ -127,6 +128,17 @@ func (r *restoration) goneDirectories(plan *claimdata.Plan) []string {
 		dirs = append(dirs, string(dir.Name))
 	}
 	return r.stillMissing(dirs, plan)
+}
+
+// recordGone edits the staged state, so that no interruption leaves a restored node without the record.
+func (r *restoration) recordGone() {
+	if r.RecordGone == nil || len(r.done.GoneDirectories) == 0 {
+		return
+	}
+	if err := r.RecordGone(r.stage.Path("state"), r.done.GoneDirectories); err != nil {
+		r.Progress.Step(fmt.Sprintf("Warning: cannot make the applications wait for %s, so move that data back before you start the node: %v",
+			strings.Join(r.done.GoneDirectories, ", "), err))
+	}
 }
 
 // createDirectories gives a new host the directories that pods write and that are still missing, because the backup

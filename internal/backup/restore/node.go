@@ -59,8 +59,10 @@ type NodeConfig struct {
 
 	// UsedFiles tells the manifests from the other files next to them. It is required.
 	UsedFiles nodestate.UsedFiles
-	Confirm   Confirm
-	Progress  claimdata.Progress
+	// RecordGone makes the applications in a state directory wait for [Restored.GoneDirectories]. It may be nil.
+	RecordGone func(stateDir string, dirs []string) error
+	Confirm    Confirm
+	Progress   claimdata.Progress
 }
 
 // Restored is the result of Restore.
@@ -264,6 +266,7 @@ func (r *restoration) run(ctx context.Context) (err error) {
 	if err := r.buildStore(ctx, update); err != nil {
 		return err
 	}
+	r.recordGone()
 
 	// The "holdfast down" of an earlier release has left subPaths mounted, which would show the replaced data.
 	if err := volumeplugin.UnmountAll(ctx, r.in.KubeletDir()); err != nil {

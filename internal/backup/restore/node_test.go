@@ -261,9 +261,19 @@ func TestRestoreNamesDirectoriesThatAreGone(t *testing.T) {
 	source := snapshotOf(n)
 	testkit.Must(t, os.Rename(moved, moved+"-away"))
 
+	record := func(stateDir string, dirs []string) error {
+		if stateDir == n.Path("state") {
+			t.Error("the record is written after the restore has committed")
+		}
+		testkit.WriteFile(t, stateDir+"/gone", strings.Join(dirs, " "))
+		return nil
+	}
 	for _, dryRun := range []bool{true, false} {
-		if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: dryRun}).GoneDirectories; !slices.Equal(got, []string{moved}) {
+		if got := mustRestore(n, NodeConfig{RootDir: n.Root, Source: source, DryRun: dryRun, RecordGone: record}).GoneDirectories; !slices.Equal(got, []string{moved}) {
 			t.Errorf("dry run %t: got %v, want only %s", dryRun, got, moved)
+		}
+		if recorded, _ := os.ReadFile(n.Path("state", "gone")); (string(recorded) == moved) == dryRun {
+			t.Errorf("dry run %t: the node has the record %q", dryRun, recorded)
 		}
 	}
 }

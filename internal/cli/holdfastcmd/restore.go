@@ -326,22 +326,6 @@ func (f *restoreFlags) dryRunEnd() string {
 	return end
 }
 
-// awaitGoneData keeps the restored applications from starting on directories that have been moved since the backup.
-func (f *restoreFlags) awaitGoneData(out *meter, done restore.Restored) {
-	if len(done.GoneDirectories) == 0 {
-		return
-	}
-	out.Step(fmt.Sprintf("Not restored: %s, which pods wrote, and which this host no longer has. Their applications wait until you move the data back or correct their files.",
-		brief.List(done.GoneDirectories, ", ")))
-	if f.dryRun {
-		return
-	}
-	in := &instance.Instance{Root: done.Root}
-	if err := apps.RecordGone(in.Path("state"), apikinds.NewParser(), done.GoneDirectories); err != nil {
-		out.Step("Warning: cannot make them wait, so do that before you start the node: " + err.Error())
-	}
-}
-
 func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -353,8 +337,11 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		Exclude:     exclude,
 		DryRun:      f.dryRun,
 		UsedFiles:   inspect.UsedFiles,
-		Confirm:     f.confirm,
-		Progress:    out,
+		RecordGone: func(stateDir string, dirs []string) error {
+			return apps.RecordGone(stateDir, apikinds.NewParser(), dirs)
+		},
+		Confirm:  f.confirm,
+		Progress: out,
 	}
 	switch {
 	case f.overwrite:
@@ -377,7 +364,10 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 	for _, path := range done.MissingMounts {
 		out.Step(fmt.Sprintf("Not restored: %s, which a pod mounts read-only: put your copy there before you start the node", path))
 	}
-	f.awaitGoneData(out, done)
+	if len(done.GoneDirectories) > 0 {
+		out.Step(fmt.Sprintf("Not restored: %s, which pods wrote, and which this host no longer has. Their applications wait until you move the data back or correct their files.",
+			brief.List(done.GoneDirectories, ", ")))
+	}
 	if len(done.RemovedManifests) > 0 {
 		out.Step("Not in the backup: these manifests, which the restore sets aside: " + brief.List(done.RemovedManifests, ", "))
 	}
