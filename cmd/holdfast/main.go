@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/holdfastcmd"
+	_ "github.com/holdfast-dev/holdfast/internal/cli/quickstart"         // postpones the first garbage collection
+	_ "github.com/holdfast-dev/holdfast/internal/cli/quickstart/english" // skips kubectl's translations
 )
 
 func main() {
