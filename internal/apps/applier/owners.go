@@ -68,13 +68,16 @@ func (s session) detachData(ctx context.Context, key manifest.Key, owner *object
 // the claims again. retainSetClaims returns the number of these StatefulSets, or errPending until the
 // controller has observed their current specs.
 func (a ancestry) retainSetClaims(ctx context.Context, namespace string) (count int, err error) {
-	sets, err := a.typed.AppsV1().StatefulSets(namespace).List(ctx, metav1.ListOptions{})
+	sets, err := listOnce(a.shared, collection{statefulSetKind, namespace}, func() ([]appsv1.StatefulSet, error) {
+		list, err := a.typed.AppsV1().StatefulSets(namespace).List(ctx, metav1.ListOptions{})
+		return list.Items, err
+	})
 	if err != nil {
 		return 0, err
 	}
 
 	pending := false
-	for _, set := range sets.Items {
+	for _, set := range sets {
 		isRelated, err := a.includes(ctx, &set)
 		if err != nil {
 			return 0, err

@@ -48,7 +48,11 @@ func (r *round) prune(ctx context.Context) {
 
 	retained := map[manifest.Key]bool{}
 	for _, key := range keys {
+		r.shared = r.shared.forKind(kindOf(key))
 		reason, err := r.pruneOne(ctx, key, r.live[key])
+		if err != nil {
+			r.shared = nil // The attempt may have changed the listed objects.
+		}
 		switch {
 		case errors.Is(err, errPending), apierrors.IsConflict(err):
 			r.needsRetry = true
@@ -61,7 +65,7 @@ func (r *round) prune(ctx context.Context) {
 			}
 		}
 	}
-	r.retained = retained
+	r.retained, r.shared = retained, nil
 
 	for key := range r.unlistedRemovals {
 		r.pruneFailed(key, r.unlisted[kindOf(key)])

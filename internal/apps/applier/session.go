@@ -20,6 +20,8 @@ import (
 type session struct {
 	*Applier
 	catalog
+	// shared is nil unless the session reuses its lists.
+	shared *sharedLists
 }
 
 func (a *Applier) newSession(ctx context.Context) (session, error) {
@@ -27,7 +29,7 @@ func (a *Applier) newSession(ctx context.Context) (session, error) {
 		return session{}, err
 	}
 	c, err := discover(ctx, a.typed.DiscoveryClient)
-	return session{a, c}, err
+	return session{Applier: a, catalog: c}, err
 }
 
 func keyOf(kind schema.GroupKind, obj metav1.Object) manifest.Key {
@@ -42,11 +44,13 @@ func (s session) client(key manifest.Key) metadata.ResourceInterface {
 // list returns the objects of a kind that are not being deleted. An empty
 // namespace means all namespaces.
 func (s session) list(ctx context.Context, kind schema.GroupKind, namespace string) ([]object, error) {
-	list, err := s.metadata.Resource(s.resources[kind].gvr).Namespace(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", kind, err)
-	}
-	return slices.DeleteFunc(list.Items, func(obj object) bool { return obj.DeletionTimestamp != nil }), nil
+	return listOnce(s.shared, collection{kind, namespace}, func() ([]object, error) {
+		list, err := s.metadata.Resource(s.resources[kind].gvr).Namespace(namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", kind, err)
+		}
+		return slices.DeleteFunc(list.Items, func(obj object) bool { return obj.DeletionTimestamp != nil }), nil
+	})
 }
 
 func (s session) getUnstructured(ctx context.Context, key manifest.Key) (*unstructured.Unstructured, error) {
