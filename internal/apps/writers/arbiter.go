@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -65,7 +66,11 @@ type Config struct {
 type Arbiter struct {
 	cfg   Config
 	store *store
+	// sweeps limits the searches for obsolete reservations, each of which reads every workload that has one.
+	sweeps *rate.Limiter
 }
+
+const sweepInterval = 10 * time.Minute
 
 // New returns an Arbiter with the reservations in its state file. It fails if a newer release has written that file.
 func New(cfg Config) (*Arbiter, error) {
@@ -73,7 +78,7 @@ func New(cfg Config) (*Arbiter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Arbiter{cfg: cfg, store: s}, nil
+	return &Arbiter{cfg: cfg, store: s, sweeps: rate.NewLimiter(rate.Every(sweepInterval), 1)}, nil
 }
 
 // Directories implements [succession.Policy].
@@ -139,10 +144,13 @@ func (a *Arbiter) Started(ctx context.Context, w succession.Writer) {
 	for _, data := range r.reservable(ctx, w.Workload, missing) {
 		added = append(added, reservation{w.Workload, data})
 	}
-	// A new reservation is rare and rewrites the file anyway, so this is the time to remove the obsolete ones.
-	if len(added) > 0 {
-		a.store.update(r.obsolete(ctx, existing, w.Workload.Namespace), added)
+
+	// Only a new reservation makes the file grow, so an idle node needs no search.
+	var removed reservations
+	if len(added) > 0 && a.sweeps.Allow() {
+		removed = r.obsolete(ctx, existing, w.Workload.Namespace)
 	}
+	a.store.update(removed, added)
 }
 
 // obsolete returns the reservations whose workloads no longer ask for their data. A pod of namespace waits for the

@@ -52,3 +52,18 @@ func TestStartIgnoresTheSizeOfOtherNamespaces(t *testing.T) {
 		t.Errorf("got %v allocations, want fewer than the replicas", allocations)
 	}
 }
+
+func TestStartsReadOnlyTheirOwnWorkloads(t *testing.T) {
+	n := newNode(t)
+	var requests []int
+	for i := range 10 {
+		name := fmt.Sprint("db", i)
+		n.write(database(name, []string{"claimName: data", "claimName: " + name}))
+		n.client.ClearActions()
+		n.run(name)
+		requests = append(requests, len(n.client.Actions()))
+	}
+	if slices.Max(requests) > requests[0] || len(n.arbiter.store.reservations()) != len(requests) {
+		t.Errorf("got the requests %v for the reservations %v, want no more than for the first", requests, n.arbiter.store.reservations())
+	}
+}
