@@ -32,7 +32,8 @@ func newCheck(g *global) *cobra.Command {
 		Short: "Check manifests or a configuration file without a node",
 		Long: `Validates manifests as a node would and prints one line per problem, with file,
 line, object and field. It needs neither a node nor root, and changes nothing.
-It also lists the applications that the files form; -o wide adds their objects.
+It also lists the applications that the files form. Repeated findings are counted;
+-o wide lists them, and the objects of each application.
 
 ` + directoryHelp + `
 

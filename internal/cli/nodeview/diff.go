@@ -67,9 +67,7 @@ func PrintDiff(w io.Writer, d manifestdiff.Difference, format cli.Format) error 
 			printRemedy(w, p.Hint, 0)
 		}
 	}
-	for _, i := range d.Ignored {
-		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
-	}
+	printIgnored(w, d.Ignored, format)
 	if len(d.Unchecked) > 0 && unchanged < len(d.Changes) {
 		fmt.Fprintf(w, "Checked only when the node applies the edit: %s.\n", strings.Join(d.Unchecked, "; "))
 	}

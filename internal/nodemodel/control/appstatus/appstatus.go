@@ -6,6 +6,7 @@ package appstatus
 import (
 	"path"
 	"slices"
+	"sync"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -27,7 +28,7 @@ type Details struct {
 	Problems    []health.Problem       `json:"faults"`
 	Warnings    []health.Problem       `json:"warnings,omitempty"`
 	Silenced    []health.Problem       `json:"silenced,omitempty"`
-	// Ignored are the YAML and JSON files that are not applied, beside or below the application's files.
+	// Ignored are the YAML and JSON files that are not applied, in the directories that the application has to itself.
 	Ignored []control.IgnoredFile `json:"ignored,omitempty"`
 
 	// staticPods are the application's static pods, under the names that the kubelet gives them.
@@ -70,17 +71,33 @@ func Of(r *control.Report, app control.Application) Details {
 	return d
 }
 
-// ignoredFilesOf returns [Details.Ignored]. The top of a source is no application's own directory.
+// ignoredFilesOf returns [Details.Ignored].
 func ignoredFilesOf(r *control.Report, app control.Application) (ignored []control.IgnoredFile) {
+	dirs := sync.OnceValue(func() []string { return ownDirectories(r, app) })
 	for _, source := range r.Sources {
 		for _, f := range source.Ignored {
-			isInside := func(file string) bool { return path.Dir(file) != "." && fspath.Below(f.File, path.Dir(file)) }
-			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.File)) && slices.ContainsFunc(app.Files, isInside) {
+			isAbove := func(dir string) bool { return fspath.Below(f.File, dir) }
+			if slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.File)) && slices.ContainsFunc(dirs(), isAbove) {
 				ignored = append(ignored, f)
 			}
 		}
 	}
 	return ignored
+}
+
+// ownDirectories returns the directories of an application's files, apart from the top of a source, and those that
+// have a file of another application.
+func ownDirectories(r *control.Report, app control.Application) (dirs []string) {
+	for _, file := range app.Files {
+		dir := path.Dir(file)
+		shares := func(other control.Application) bool {
+			return other.Name != app.Name && slices.ContainsFunc(other.Files, func(f string) bool { return fspath.Below(f, dir) })
+		}
+		if dir != "." && !slices.Contains(dirs, dir) && !slices.ContainsFunc(r.Applications, shares) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
 }
 
 // objectsOf returns the application itself, the objects that it lists, and those that its files define.

@@ -128,9 +128,13 @@ func TestSummary(t *testing.T) {
 
 func TestIgnoredFiles(t *testing.T) {
 	r := &control.Report{Sources: []control.Source{{Ignored: []control.IgnoredFile{
-		{File: "shop/policy.yaml"}, {File: "shop/README.md"}, {File: "shop2/policy.yaml"}, {File: "renovate.json"},
+		{File: "shop/policy.yaml"}, {File: "shop/README.md"}, {File: "shop2/policy.yaml"}, {File: "renovate.json"}, {File: "apps/blog/Chart.yaml"},
 	}}}}
-	got := Of(r, control.Application{Files: []string{"shop/web.yaml", "top.yaml"}}).Ignored
+	r.Applications = []control.Application{
+		{Name: "shop", Files: []string{"shop/web.yaml", "top.yaml", "apps/shop.yaml"}},
+		{Name: "wiki", Files: []string{"apps/wiki.yaml"}},
+	}
+	got := Of(r, r.Applications[0]).Ignored
 	if diff := cmp.Diff([]control.IgnoredFile{{File: "shop/policy.yaml"}}, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
