@@ -48,6 +48,9 @@ type kubeconfigFlags struct {
 	revoke                string
 	replaceAdmin          bool
 	format                cli.Format
+
+	// isRenewal indicates that --user names an account that existed before.
+	isRenewal bool
 }
 
 func newKubeconfig(g *global) *cobra.Command {
@@ -60,8 +63,9 @@ there: see --bind-address of "holdfast up".
 
 With --user it contains a token of a limited account, which is created if
 needed: a service account in the namespace ` + accounts.Namespace + `, bound to one
-cluster role in the namespace --namespace, or else in all namespaces. The token
-expires after --expires; --revoke invalidates all tokens of an account.
+cluster role in the namespace --namespace, or else in all namespaces. A missing
+namespace is created too. The token expires after --expires; --revoke invalidates
+all tokens of an account.
 
 With --service-account it contains a token of an existing service account. With
 neither flag it contains the administrator's credentials.
@@ -253,6 +257,9 @@ func (f *kubeconfigFlags) prepareNamespaces(ctx context.Context, notes io.Writer
 		if err := manager.AllowPorts(ctx, namespace, ports); err != nil {
 			return err
 		}
+		if f.isRenewal {
+			continue // The first kubeconfig had the notes.
+		}
 		if !f.allowRoot {
 			fmt.Fprintf(notes, "Note: namespace %s enforces Pod Security, for your own pods too. Its users may publish only the ports that you list with --ports.\n", namespace)
 		}
@@ -276,7 +283,7 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, mana
 	if err := pki.CheckClock(time.Now()); err != nil {
 		return "", nil, err
 	}
-	token, err := f.token(ctx, manager)
+	token, err := f.token(ctx, notes, manager)
 	if err != nil {
 		return "", nil, err
 	}
@@ -286,9 +293,14 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, mana
 }
 
 // token returns a token of the account, once the account is confined or may be root.
-func (f *kubeconfigFlags) token(ctx context.Context, manager *accounts.Manager) (accounts.Token, error) {
+func (f *kubeconfigFlags) token(ctx context.Context, notes io.Writer, manager *accounts.Manager) (accounts.Token, error) {
 	if f.user != "" {
-		return manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace, AllowRoot: f.allowRoot}, f.expires)
+		grant, err := manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace, AllowRoot: f.allowRoot}, f.expires)
+		if grant.IsNewNamespace {
+			fmt.Fprintf(notes, "Note: namespace %s did not exist, and is created.\n", f.namespace)
+		}
+		f.isRenewal = !grant.IsNewAccount
+		return grant.Token, err
 	}
 	namespace, name := f.account()
 	token, err := manager.Token(ctx, namespace, name, f.expires)

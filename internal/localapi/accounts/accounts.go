@@ -98,46 +98,66 @@ func New(client kubernetes.Interface, defaultLevel string, privileged Privileged
 	return &Manager{client, defaultLevel, privileged}
 }
 
-// Grant returns a new token for an account, creating the account if needed. It rejects a change of
+// A Grant is a new token of an account, and says what was created for it.
+type Grant struct {
+	Token
+	IsNewAccount, IsNewNamespace bool
+}
+
+// Grant returns a new token for an account, creating the account and its namespace if needed. It rejects a change of
 // permissions, which would also apply to earlier tokens. It returns a [RootError] if it cannot confine the account.
-func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) (Token, error) {
+func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) (g Grant, err error) {
 	if problems := validation.IsDNS1123Label(a.Name); len(problems) > 0 {
-		return Token{}, fmt.Errorf("account %q: %s", a.Name, strings.Join(problems, "; "))
+		return Grant{}, fmt.Errorf("account %q: %s", a.Name, strings.Join(problems, "; "))
 	}
 	if err := checkLifetime(lifetime); err != nil {
-		return Token{}, err
+		return Grant{}, err
 	}
 	if err := m.check(ctx, a); err != nil {
-		return Token{}, err
+		return Grant{}, err
+	}
+	if a.Namespace != "" {
+		if g.IsNewNamespace, err = m.createNamespace(ctx, a.Namespace); err != nil {
+			return Grant{}, err
+		}
 	}
 	if err := m.confineAccount(ctx, a); err != nil {
-		return Token{}, err
+		return Grant{}, err
 	}
 
-	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: Namespace}}
-	if _, err := m.api.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		return Token{}, fmt.Errorf("create namespace %s: %w", Namespace, err)
+	if _, err := m.createNamespace(ctx, Namespace); err != nil {
+		return Grant{}, err
 	}
 	meta := metav1.ObjectMeta{Name: a.Name, Labels: map[string]string{accountLabel: a.Name}}
-	_, err := m.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
+	_, err = m.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return Token{}, fmt.Errorf("create account %q: %w", a.Name, err)
+		return Grant{}, fmt.Errorf("create account %q: %w", a.Name, err)
 	}
+	g.IsNewAccount = err == nil
 	if a.AllowRoot { // before the binding exists, at which the Guard would label the namespace
 		patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "true"}}}`, allowRootKey)
 		if _, err := m.api.CoreV1().ServiceAccounts(Namespace).Patch(ctx, a.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-			return Token{}, fmt.Errorf("annotate account %q: %w", a.Name, err)
+			return Grant{}, fmt.Errorf("annotate account %q: %w", a.Name, err)
 		}
 	}
 	if err := m.bind(ctx, a); err != nil {
-		return Token{}, err
+		return Grant{}, err
 	}
 
-	token, err := m.Token(ctx, Namespace, a.Name, lifetime)
+	g.Token, err = m.Token(ctx, Namespace, a.Name, lifetime)
 	if err != nil {
-		return Token{}, err
+		return Grant{}, err
 	}
-	return token, m.recordExpiry(ctx, a.Name, token.Expires)
+	return g, m.recordExpiry(ctx, a.Name, g.Expires)
+}
+
+// createNamespace creates a namespace, unless it exists.
+func (m *Manager) createNamespace(ctx context.Context, name string) (isNew bool, err error) {
+	_, err = m.api.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	if err != nil && !apierrors.IsAlreadyExists(err) {
+		return false, fmt.Errorf("create namespace %s: %w", name, err)
+	}
+	return err == nil, nil
 }
 
 // check rejects an account that cannot be granted, before anything is created.
@@ -148,15 +168,6 @@ func (m *Manager) check(ctx context.Context, a Account) error {
 	}
 	if err != nil {
 		return fmt.Errorf("role %q: %w", a.Role, err)
-	}
-	if a.Namespace != "" {
-		_, err := m.api.CoreV1().Namespaces().Get(ctx, a.Namespace, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return fmt.Errorf("namespace %q: not found", a.Namespace)
-		}
-		if err != nil {
-			return fmt.Errorf("namespace %q: %w", a.Namespace, err)
-		}
 	}
 	all, err := m.List(ctx)
 	if err != nil {

@@ -53,7 +53,7 @@ func TestAccountLifecycle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := (Token{"secret", now.Add(step.life)}); token != want {
+		if want := (Token{"secret", now.Add(step.life)}); token.Token != want {
 			t.Errorf("got %v, want %v", token, want)
 		}
 	}
@@ -107,13 +107,12 @@ func TestGrantRejects(t *testing.T) {
 		life time.Duration
 		want string
 	}{
-		"no role of this name":      {Account{Name: "x", Role: "vew"}, time.Hour, `role "vew": no such cluster role`},
-		"no namespace of this name": {Account{Name: "x", Role: "view", Namespace: "wbe"}, time.Hour, `namespace "wbe": not found`},
-		"another role":              {Account{Name: "ci", Role: "edit"}, time.Hour, `account "ci" has role view in all namespaces: revoke it first`},
-		"another place":             {Account{Name: "ci", Role: "view", Namespace: "web"}, time.Hour, "revoke it first"},
-		"all namespaces":            {Account{Name: "x", Role: "edit"}, time.Hour, "would be root on this host: the role edit writes in all namespaces"},
-		"a moment":                  {Account{Name: "x", Role: "view"}, time.Minute, "at least 10m0s"},
-		"a wrong name":              {Account{Name: "Anna B", Role: "view"}, time.Hour, `account "Anna B"`},
+		"no role of this name": {Account{Name: "x", Role: "vew"}, time.Hour, `role "vew": no such cluster role`},
+		"another role":         {Account{Name: "ci", Role: "edit"}, time.Hour, `account "ci" has role view in all namespaces: revoke it first`},
+		"another place":        {Account{Name: "ci", Role: "view", Namespace: "web"}, time.Hour, "revoke it first"},
+		"all namespaces":       {Account{Name: "x", Role: "edit"}, time.Hour, "would be root on this host: the role edit writes in all namespaces"},
+		"a moment":             {Account{Name: "x", Role: "view"}, time.Minute, "at least 10m0s"},
+		"a wrong name":         {Account{Name: "Anna B", Role: "view"}, time.Hour, `account "Anna B"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k, api := newManager(t)
@@ -131,6 +130,20 @@ func TestGrantRejects(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestGrantCreatesTheNamespace(t *testing.T) {
+	k, api := newManager(t)
+	for _, isFirst := range []bool{true, false} {
+		g, err := k.Grant(t.Context(), Account{Name: "ci", Role: "edit", Namespace: "new"}, time.Hour)
+		if err != nil || g.IsNewAccount != isFirst || g.IsNewNamespace != isFirst {
+			t.Fatalf("got %+v, %v; want both to be new: %t", g, err, isFirst)
+		}
+	}
+	ns, err := api.CoreV1().Namespaces().Get(t.Context(), "new", metav1.GetOptions{})
+	if err != nil || ns.Labels["pod-security.kubernetes.io/enforce"] != "baseline" {
+		t.Errorf("got %v, %v; want a namespace that enforces baseline", ns, err)
 	}
 }
 
