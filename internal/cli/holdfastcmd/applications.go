@@ -2,6 +2,7 @@ package holdfastcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,12 +12,16 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 // connect returns a client of a node that runs.
 func connect(cmd *cobra.Command, g *global) (*control.Client, error) {
 	if g.isRemote() {
 		return connectRemote(cmd.Context(), g)
+	}
+	if _, err := g.open(); errors.Is(err, instance.ErrNone) && cmd.Flag("kubeconfig") != nil {
+		return nil, &exitError{exitNotRunning, noLocalNode(err)}
 	}
 	if err := cli.NeedRoot(cmd); err != nil {
 		return nil, err

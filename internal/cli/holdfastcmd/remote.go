@@ -6,13 +6,25 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+)
+
+// The limits of one response of another host. The API itself ends a request after a minute.
+const (
+	remoteTimeout     = 90 * time.Second
+	maxRemoteResponse = 64 << 20
 )
 
 // addRemoteFlags lets a command query the node on another host. Such a command ignores $KUBECONFIG, which often
@@ -24,12 +36,22 @@ func (g *global) addRemoteFlags(cmd *cobra.Command) {
 
 func (g *global) isRemote() bool { return g.remote != clusterFlags{} }
 
+// noLocalNode adds the way to another host's node to an error of this host's, if the user seems to mean one.
+func noLocalNode(err error) error {
+	if path := os.Getenv(clientcmd.RecommendedConfigPathEnvVar); path != "" && errors.Is(err, instance.ErrNone) {
+		return fmt.Errorf("%w; this command ignores $KUBECONFIG: to query that node, add %s", err, shellword.Line{}.Flag("--kubeconfig", path))
+	}
+	return err
+}
+
 // connectRemote returns a client of the node that the flags select. A node that cannot be reached counts as not running.
 func connectRemote(ctx context.Context, g *global) (*control.Client, error) {
 	config, _, err := g.remote.config(g)
 	if err != nil {
 		return nil, err
 	}
+	config.Timeout = remoteTimeout
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return limitedResponses{next} })
 	api, err := corev1.NewForConfig(config)
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
@@ -55,4 +77,25 @@ func connectRemote(ctx context.Context, g *global) (*control.Client, error) {
 	default:
 		return nil, fmt.Errorf("query %s, which must be a standalone node of Holdfast 0.12.0 or later: %w", config.Host, err)
 	}
+}
+
+// limitedResponses is a transport whose responses fail after maxRemoteResponse bytes.
+type limitedResponses struct{ next http.RoundTripper }
+
+func (t limitedResponses) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.next.RoundTrip(req)
+	if err == nil {
+		resp.Body = limitedBody{http.MaxBytesReader(nil, resp.Body, maxRemoteResponse)}
+	}
+	return resp, err
+}
+
+type limitedBody struct{ io.ReadCloser }
+
+func (b limitedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if _, isTooLarge := errors.AsType[*http.MaxBytesError](err); isTooLarge {
+		err = fmt.Errorf("the response is larger than %d MiB: check that the kubeconfig names a node of Holdfast", maxRemoteResponse>>20)
+	}
+	return n, err
 }

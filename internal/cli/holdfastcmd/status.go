@@ -92,7 +92,7 @@ func openReport(ctx context.Context, g *global) (*instance.Instance, *control.Re
 	if !g.isRemote() {
 		in, err := g.open()
 		if err != nil {
-			return nil, nil, &exitError{exitNotRunning, err}
+			return nil, nil, &exitError{exitNotRunning, noLocalNode(err)}
 		}
 		report, err := fetchReport(ctx, in)
 		return in, report, err
