@@ -41,6 +41,8 @@ var firewalls = map[string]string{
 	"Docker, closed": "-N DOCKER-USER; FORWARD -j DOCKER-USER; FORWARD *; DOCKER-USER -j DROP",
 	"a list":         "-N LIST; FORWARD -j LIST; FORWARD *; LIST -s 192.0.2.0/24 -j RETURN; LIST -j DROP",
 	"ufw, closed":    "-N before; -N ufw-user-forward; FORWARD -j before; FORWARD *; before -j ufw-user-forward; ufw-user-forward -j DROP",
+	"ufw's way to the policy": `-P FORWARD DROP; -N after; -N ufw-skip-to-policy-forward; FORWARD -j after; FORWARD *;
+		after -p tcp -m tcp --dport 445 -j ufw-skip-to-policy-forward; ufw-skip-to-policy-forward *; ufw-skip-to-policy-forward -j DROP`,
 	"ufw": `-P FORWARD DROP; -N before; -N logging; -N reject; -N track;
 		FORWARD -j before; FORWARD *; FORWARD -j logging; FORWARD -j reject; FORWARD -j track;
 		before -p icmp -j ACCEPT; logging -m limit --limit 3/min -j LOG; reject -j REJECT --reject-with icmp-port-unreachable`,

@@ -68,6 +68,10 @@ func slots(filter iptables.Table, parent string) []slot {
 		}
 	}
 	visit(parent, true)
+	// ufw's stock rules send noisy ports, such as Samba's, to the policy through this chain, so that they are not logged.
+	for _, program := range []string{"ufw", "ufw6"} {
+		visit(program+"-skip-to-policy-"+strings.ToLower(parent), false)
+	}
 
 	slices.SortFunc(found, slot.compare)
 	return found
