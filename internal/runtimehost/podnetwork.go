@@ -203,7 +203,11 @@ func (r *networkReconciler) blockingRules(ctx context.Context, inZone bool) (pro
 			hint = shellword.Remedyf("check the zone of %s: %s", r.cfg.Bridge,
 				shellword.Command("firewall-cmd").Flag("--zone", hostfirewall.Zone).Flag("--change-interface", r.cfg.Bridge))
 		}
-		problems = append(problems, health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint})
+		p := health.Problem{Code: health.PodNetworkBlocked, Severity: health.Error, Message: b.String(), Hint: hint}
+		if b.ClosedInterface != "" {
+			p.Code, p.Severity, p.Hint = health.PortClosedByFirewall, health.Warning, b.Remedy()
+		}
+		problems = append(problems, p)
 	}
 	return problems, err
 }

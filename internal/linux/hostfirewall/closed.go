@@ -81,6 +81,8 @@ func (in Inbound) ClosingRule(port Port) string {
 	return strings.Join(closing, " ")
 }
 
+const closedRemedy = "remove or narrow the rule; if only this host is meant to connect, add this problem's code to silences in the configuration"
+
 // ClosedProblems returns a problem for each rule, given the names of the ports that each closes. They are warnings,
 // because the owner may want only the host itself to use the ports.
 func ClosedProblems(family iptables.Family, portsByRule map[string][]string) []health.Problem {
@@ -94,7 +96,7 @@ func ClosedProblems(family iptables.Family, portsByRule map[string][]string) []h
 		problems = append(problems, health.Problem{
 			Code: health.PortClosedByFirewall, Severity: health.Warning,
 			Message: "no other host reaches " + strings.Join(ports, ", ") + ", because of the " + string(family) + " rule " + rule,
-			Hint:    "remove or narrow the rule; if only this host is meant to connect, add this problem's code to silences in the configuration",
+			Hint:    closedRemedy,
 		})
 	}
 	return problems

@@ -113,9 +113,15 @@ type Block struct {
 	Traffic []string
 	// Rules are the rules that would accept the traffic, in the syntax of nft or of iptables.
 	Rules []string
+	// ClosedInterface is set if the chain drops only the connections to published ports, by a rule that names this
+	// interface. That is the owner's decision, so there are no Rules.
+	ClosedInterface string
 }
 
 func (b Block) String() string {
+	if b.ClosedInterface != "" {
+		return fmt.Sprintf("no other host reaches a published port through %s, because of a rule in the nftables chain %q", b.ClosedInterface, b.Chain)
+	}
 	if c := b.Chain; c.command != "" {
 		return fmt.Sprintf("the %s chain %s drops %s", c.command, c.Name, strings.Join(b.Traffic, ", "))
 	}
@@ -124,6 +130,9 @@ func (b Block) String() string {
 
 // Remedy returns the commands that add the rules.
 func (b Block) Remedy() shellword.Remedy {
+	if b.ClosedInterface != "" {
+		return closedRemedy
+	}
 	const persist = ", and add the same to the firewall's configuration"
 	if c := b.Chain; c.command != "" {
 		return shellword.Remedyf("run %q"+persist, shellword.Command("", string(c.command)).Flag("-I", c.Name).Flag(iptablesRule))
@@ -178,9 +187,14 @@ func loadTable(ctx context.Context, family, name string) (*table, error) {
 // Traffic if c drops none.
 func (t *table) block(c Chain, flows []flow) Block {
 	b := Block{Chain: c}
+	var closed []flow
 	for _, f := range flows {
 		seesFamily := c.Family == "inet" || c.Family == f.network
 		if f.hook != c.hook || !seesFamily || !t.drops(c, f.packet) {
+			continue
+		}
+		if t.singlesOutInterface(c, f) {
+			closed = append(closed, f)
 			continue
 		}
 		if !slices.Contains(b.Traffic, f.traffic) {
@@ -190,5 +204,15 @@ func (t *table) block(c Chain, flows []flow) Block {
 			b.Rules = append(b.Rules, rule)
 		}
 	}
+	if len(b.Traffic) == 0 && len(closed) > 0 {
+		b.Traffic, b.ClosedInterface = []string{closed[0].traffic}, closed[0].in
+	}
 	return b
+}
+
+// singlesOutInterface reports whether a dropped flow goes to a published port, and would pass from another interface.
+func (t *table) singlesOutInterface(c Chain, f flow) bool {
+	other := f.packet
+	other.in = "unnamed"
+	return f.hook == "forward" && f.dnat && !t.drops(c, other)
 }

@@ -76,6 +76,29 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// No remedy overrides a rule that closes the published ports to an interface.
+func TestClosedInterfaceIsTheOwnersDecision(t *testing.T) {
+	testenv.Need(t, "root", "nft")
+	for rules, wantRemedy := range map[string]bool{
+		`iifname "eth0" ct state new drop`: false,
+		`iifname "eth0" drop`:              true, // Pods get no replies.
+	} {
+		t.Run(rules, func(t *testing.T) {
+			testenv.EnterNewNetNS(t)
+			if _, err := iptables.NFT(t.Context(), "table inet t { chain c { type filter hook forward priority 0; "+rules+"; }; }"); err != nil {
+				t.Fatal(err)
+			}
+			blocks, err := Check(t.Context(), testNetwork)
+			if err != nil || len(blocks) != 1 {
+				t.Fatalf("got %v, %v", blocks, err)
+			}
+			if b := blocks[0]; (b.ClosedInterface == "") != wantRemedy || strings.Contains(string(b.Remedy()), "dnat") {
+				t.Errorf("got %q with the remedy %q", b, b.Remedy())
+			}
+		})
+	}
+}
+
 func FuzzTable(f *testing.F) {
 	f.Add(`{"nftables":[{"rule":{"chain":"c","expr":[{"match":{"op":"==","left":{"payload":{"protocol":"ip","field":"saddr"}},"right":{"prefix":{"addr":"10.0.0.0","len":8}}}},{"jump":{"target":"c"}}]}}]}`)
 	f.Add(`{"nftables":[{"map":{"elem":[["lo",{"accept":null}]]}},{"rule":{"chain":"c","expr":[{"vmap":{"key":{"meta":{"key":"iif"}},"data":"@m"}},"xt"]}}]}`)
