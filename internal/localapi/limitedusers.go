@@ -58,6 +58,11 @@ func (p *limitedUsersPlugin) Admit(ctx context.Context, a admission.Attributes, 
 	}
 
 	if p.hostBalances {
+		if a.GetOperation() == admission.Create {
+			if err := checkNodePortQuota(ctx, p.client, a.GetNamespace(), service); err != nil {
+				return forbid(a, err)
+			}
+		}
 		omitSpareNodePorts(ctx, service, old)
 	}
 	keepNodePorts(service, old)

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -203,6 +204,23 @@ func testSpareNodePorts(t *testing.T, s *Server) {
 		}
 		warnings.Reset()
 	}
+
+	t.Log("a quota counts a new LoadBalancer as it is written")
+	limits := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("2")}
+	quotas := client.CoreV1().ResourceQuotas("spare")
+	quota, err := quotas.Create(t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "q"}, Spec: corev1.ResourceQuotaSpec{Hard: limits}}, metav1.CreateOptions{})
+	testkit.Must(t, err)
+	testkit.Until(t, "the quota counts the Service", func() bool {
+		quota, err = quotas.Get(t.Context(), quota.Name, metav1.GetOptions{})
+		testkit.Must(t, err)
+		used := quota.Status.Used[corev1.ResourceServicesNodePorts]
+		return used.Value() == 1
+	})
+	const twoPorts = "type: LoadBalancer, ports: [{name: a, port: 80}, {name: b, port: 81}]"
+	owner.apply("services", "two", twoPorts, "exceeded quota: q, requested: services.nodeports=2")
+	owner.apply("services", "two", twoPorts+", allocateLoadBalancerNodePorts: false", "")
+	owner.apply("services", "two", twoPorts, "")
+	owner.apply("services", "one", "type: LoadBalancer, ports: [{name: a, port: 82}]", "")
 }
 
 // ownersService gives the owner the Services whose names begin with "owners". Their documents have port 80.

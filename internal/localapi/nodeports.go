@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apiserver/pkg/warning"
+	"k8s.io/client-go/kubernetes"
 	core "k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/utils/ptr"
 )
@@ -36,6 +38,29 @@ func omitSpareNodePorts(ctx context.Context, service, old *core.Service) {
 			service.Spec.Ports[i].NodePort = 0
 		}
 	}
+}
+
+// checkNodePortQuota counts a new LoadBalancer as it was written, which Kubernetes' conformance tests require. The
+// quota's own admission sees the Service only after omitSpareNodePorts.
+func checkNodePortQuota(ctx context.Context, client kubernetes.Interface, namespace string, service *core.Service) error {
+	if service.Spec.Type != core.ServiceTypeLoadBalancer || !allocatesNodePorts(service) {
+		return nil
+	}
+	quotas, err := client.CoreV1().ResourceQuotas(namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list the quotas: %w", err)
+	}
+
+	const resource = corev1.ResourceServicesNodePorts
+	requested := int64(len(service.Spec.Ports))
+	for _, quota := range quotas.Items {
+		used := quota.Status.Used[resource]
+		if hard, isLimited := quota.Status.Hard[resource]; isLimited && used.Value()+requested > hard.Value() {
+			return fmt.Errorf("exceeded quota: %s, requested: %s=%d, used: %[2]s=%[4]d, limited: %[2]s=%[5]d; set spec.allocateLoadBalancerNodePorts to false",
+				quota.Name, resource, requested, used.Value(), hard.Value())
+		}
+	}
+	return nil
 }
 
 // requestsAllocation reports whether a client has applied allocateLoadBalancerNodePorts: true, which is also the default.
