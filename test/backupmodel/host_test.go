@@ -42,6 +42,8 @@ type host struct {
 	fixtures    []func()
 	mountPoints []string
 	devices     []string
+	// hasNewDisks is set once the devices have lost their data.
+	hasNewDisks bool
 
 	// generation counts the rounds of writes. Each file names the generation that wrote it.
 	generation int
@@ -212,6 +214,7 @@ func (h *host) replace(disksSurvive bool) {
 		h.must(os.RemoveAll(dir))
 	}
 	if !disksSurvive {
+		h.hasNewDisks = true
 		for _, device := range h.devices {
 			h.format(device)
 		}
@@ -335,4 +338,10 @@ func (h *host) writers(it *item, restored *app) (apps []*app) {
 		}
 	}
 	return apps
+}
+
+// isOnNewDisk reports whether an item's disk has been replaced. If the backup does not have its data, the node cannot
+// tell that from a wrong disk, so the item's pods wait for the owner.
+func (h *host) isOnNewDisk(it *item) bool {
+	return h.hasNewDisks && slices.ContainsFunc(h.mountPoints, func(dir string) bool { return fspath.Within(it.path, dir) })
 }

@@ -156,7 +156,7 @@ func (r *restore) ofOmittedData(it *item) outcome {
 		return unchanged
 	}
 	isWritten := slices.Contains(it.app.mounts, mount{item: it})
-	if isWritten && !it.isClaim() && it.subPath == "" && !it.isLinked && !r.source.isOld {
+	if isWritten && !it.isClaim() && it.subPath == "" && !it.isLinked && !r.source.isOld && !r.isOnNewDisk(it) {
 		return recreated
 	}
 	return recreated | unchanged

@@ -147,7 +147,9 @@ func (n runningNode) recoverFromKill() {
 // that its user reads the same files as the host has.
 func (n runningNode) podsSeeTheHost() {
 	for _, a := range n.apps {
-		waitsForData := slices.ContainsFunc(a.mounts, func(m mount) bool { return !exists(m.path) })
+		waitsForData := slices.ContainsFunc(a.mounts, func(m mount) bool {
+			return !exists(m.path) || n.isOnNewDisk(m.item) && !m.isFile && !exists(m.path+"/latest")
+		})
 		if a.manifest == nil || a.isStopped || !exists(a.manifest.path) || waitsForData {
 			continue
 		}
