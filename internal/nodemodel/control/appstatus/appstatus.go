@@ -6,8 +6,8 @@ package appstatus
 import (
 	"path"
 	"slices"
-	"sync"
 	"strings"
+	"sync"
 
 	v1 "k8s.io/api/core/v1"
 
