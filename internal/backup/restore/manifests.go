@@ -185,7 +185,9 @@ func (r *restoration) redirectVolumes(gate *claimdata.Gate) {
 		if v.Kind == claimdata.Directory || target == v.Path {
 			continue
 		}
-		if missing := gate.Disks.MissingAt(v.Path); missing == nil || missing.State != presence.Unmounted {
+		// Without its link, a path does not lead to its disk even if that is mounted.
+		missing := gate.Disks.MissingAt(v.Path)
+		if missing == nil || missing.State != presence.Unmounted || r.mounts.PointOf(fspath.Real(target)) == missing.Point {
 			v.Path = target
 		}
 	}
