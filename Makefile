@@ -196,7 +196,7 @@ integration: $(needs-integration) ## tests of components on real parts (root)
 test-cluster: deps-smoke build $(CLUSTER) ## the kubelet and the provisioner against a real control plane, in short (root)
 	@./test/runner/run cluster
 
-test-skew: build $(CLUSTER) $(BIN)/tools/upstream-kubelet $(BIN)/tools/kubernetes-1.34 ## the programs for clusters against older control planes (root)
+test-skew: build $(CLUSTER) $(BIN)/tools/upstream-kubelet $(addprefix $(BIN)/tools/kubernetes-,1.34 1.38) ## the programs for clusters against older and newer control planes (root)
 	@./test/runner/run skew
 
 test-upstream: build $(CLUSTER) $(BIN)/tools/upstream-kubelet ## the same pods under upstream's kubelet and Holdfast's: fixed cases, then generated pods (root; HOLDFAST_UPSTREAM_PODS=150)
@@ -236,12 +236,12 @@ silence: build $(addprefix $(BIN)/tools/,kubectl traefik cert-manager) ## check 
 	@./test/runner/run silence
 
 # Only the kubeadm suite needs these.
-FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,kubeadm kube-proxy coredns))
+FOR_KUBEADM := $(if $(filter-out kubeadm,$(SUITE)),,images $(addprefix $(BIN)/tools/,coredns $(if $(CONTROLPLANE),kubernetes-$(CONTROLPLANE),kubeadm kube-proxy)))
 
 # The guest is installed from the host's Debian release, and runs the host's binaries.
 conformance: GUEST ?= $(if $(and $(ON_DEBIAN),$(filter amd64,$(HOST_ARCH))),listed,none)
-conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none)
-	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' $(if $(RESUME),-resume)
+conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) $(FOR_KUBEADM) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster|kubeadm|netpol|storage GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1 GUEST=listed|all|none CONTROLPLANE=1.38)
+	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' -guest '$(GUEST)' -controlplane '$(CONTROLPLANE)' $(if $(RESUME),-resume)
 
 guest-test: $(needs-guest) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
 	@./test/runner/run guest
@@ -346,6 +346,14 @@ from-conda = $(call conda-env,$@.env,$(1)) && ln -sf $(@F).env/bin/$(@F) $@ && t
 $(BIN)/tools/kubernetes-1.34:
 	@$(call conda-env,$@,kubernetes-server=1.34.3)
 
+# The newest one. It is ahead of Holdfast's libraries, and needs a newer Go, which the go command downloads.
+$(BIN)/tools/kubernetes-1.38: test/harness/controlplane/server/next.mod test/harness/controlplane/server/main.go
+	@echo "Building Kubernetes 1.38 for the tests (once; about 15 minutes on two cores)"
+	@export GOTOOLCHAIN=go$$(awk '$$1 == "go" { print $$2 }' $<) GOFLAGS="$$GOFLAGS -modfile=$(<F)" && rm -rf $@ && \
+		$(<D)/build.sh $@.new/controlplane && \
+		for name in kubeadm kube-proxy; do $(<D)/build.sh $@.new/$$name k8s.io/kubernetes/cmd/$$name || exit; done
+	@mv $@.new $@
+
 # Debian's crun is too old for containerd.
 $(BIN)/tools/crun:
 	@$(call from-conda,crun=1.27)
@@ -392,7 +400,7 @@ $(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/
 
 $(BIN)/tools/kubeadm $(BIN)/tools/kube-proxy: test/harness/controlplane/server/go.mod
 	@echo "Building $(@F) for the tests (once; about a minute)"
-	@cd test/harness/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/$(@F)
+	@./test/harness/controlplane/server/build.sh $@ k8s.io/kubernetes/cmd/$(@F)
 
 # Upstream's test suites and the binaries of their images. The script builds e2e.test last.
 $(BIN)/tools/e2e.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh

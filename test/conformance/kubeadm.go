@@ -16,8 +16,9 @@ import (
 // Kubeadm is a cluster of two Holdfast kubelets that kubeadm sets up, with Holdfast's metrics server
 // and provisioner. It works only after SetUpNetwork, whose namespace becomes the nodes' gateway.
 type Kubeadm struct {
-	Checkout string // absolute path of the repository, with the binaries and images built
-	LogDir   string // receives each kubelet's log
+	Checkout   string // absolute path of the repository, with the binaries and images built
+	Kubernetes string // see [kubeadm.Config]
+	LogDir     string // receives each kubelet's log
 }
 
 // Run starts the cluster with the images preloaded, calls f, and removes the cluster.
@@ -35,7 +36,7 @@ func (k *Kubeadm) Run(ctx context.Context, images []ociimage.Image, f func(Acces
 	mirror := registries.Mirror{Registry: "registry.k8s.io", Endpoints: []registries.Endpoint{{URL: server.URL}}}
 	cluster, err := kubeadm.New(ctx, kubeadm.Config{
 		Dir: dir, Checkout: k.Checkout, Images: images, Registries: registries.Config{Mirrors: []registries.Mirror{mirror}},
-		NetNS: "/proc/self/ns/net", Resolver: address,
+		NetNS: "/proc/self/ns/net", Resolver: address, Kubernetes: k.Kubernetes,
 	})
 	if err != nil {
 		return err

@@ -55,6 +55,7 @@ var selectors = map[string]*regexp.Regexp{
 
 type options struct {
 	suite, groups, focus, out, root          string
+	controlPlane                             string
 	procs                                    int
 	timeout                                  time.Duration
 	all, keep, quick, counts, joined, resume bool
@@ -86,6 +87,7 @@ func parseFlags() options {
 	flag.BoolVar(&o.resume, "resume", false, "skip the tests whose latest result in -out is a pass")
 	flag.BoolVar(&o.counts, "counts", false, "only print the tables' counts, for test/conformance/README.md")
 	flag.BoolVar(&o.quick, "quick", false, "skip the tests that upstream marks as slow")
+	flag.StringVar(&o.controlPlane, "controlplane", "", "kubeadm suite: the control plane's minor version, such as 1.38 (default Holdfast's own)")
 	flag.BoolVar(&o.joined, "joined", false, "node suite: run every test on the joined node")
 	flag.Var(&o.guest, "guest", "node suite: which tests run in the emulated guest: listed, all or none")
 	flag.StringVar(&o.root, "root", "", "node suite: reuse the node that -keep left in this root directory")
@@ -148,6 +150,8 @@ func (o options) suites() ([]string, error) {
 	switch {
 	case o.suite != "" && tables[o.suite] == "":
 		return nil, fmt.Errorf("invalid -suite %q: want node, cluster, kubeadm, netpol or storage", o.suite)
+	case o.controlPlane != "" && o.suite != kubeadmSuite:
+		return nil, errors.New("-controlplane applies only to -suite kubeadm")
 	case selectors[o.suite] != nil && nodeOnly:
 		return nil, errors.New("-joined, -guest all, -keep and -root apply only to -suite node")
 	case selectors[o.suite] != nil:

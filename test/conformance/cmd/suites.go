@@ -106,7 +106,7 @@ func (s e2eSuite) run(ctx context.Context, o options, table, rows []*conformance
 		}
 		if s.name == kubeadmSuite {
 			fmt.Fprintln(os.Stderr, "starting a cluster of two nodes with kubeadm")
-			err = (&conformance.Kubeadm{Checkout: filepath.Dir(o.bin), LogDir: o.out}).Run(ctx, images, test)
+			err = (&conformance.Kubeadm{Checkout: filepath.Dir(o.bin), Kubernetes: o.controlPlane, LogDir: o.out}).Run(ctx, images, test)
 		} else {
 			err = withNode(ctx, o, images, network.ResolvConf, test)
 		}

@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
-	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 // waitTimeout bounds each wait for the cluster. It is not a performance assertion.
@@ -36,6 +36,9 @@ type Config struct {
 	Dir string
 	// Checkout is the absolute path of the repository, with the binaries built in bin.
 	Checkout string
+	// Kubernetes is the minor version of kubeadm, the control plane and kube-proxy, such as "1.38".
+	// Default: the version that Holdfast is built from.
+	Kubernetes string
 	// Images are imported into every node, after the cluster's own images and the demo image.
 	Images []ociimage.Image
 	// Registries configures the nodes' registry mirrors. Default: none.
@@ -54,9 +57,18 @@ func (c Config) bin(name ...string) string {
 	return filepath.Join(c.Checkout, "bin", filepath.Join(name...))
 }
 
+// kubernetes returns the path of a program of Config.Kubernetes.
+func (c Config) kubernetes(name string) string {
+	if c.Kubernetes == "" {
+		return c.bin("tools", name)
+	}
+	return c.bin("tools", "kubernetes-"+c.Kubernetes, name)
+}
+
 // A Cluster is a network of nodes.
 type Cluster struct {
 	config   Config
+	version  string // of kubeadm, such as v1.38.0
 	network  *network
 	archives []string // the images of every node
 	nodes    []*Node
@@ -65,7 +77,12 @@ type Cluster struct {
 
 // New builds the images and the network of a cluster without nodes. The caller must close it.
 func New(ctx context.Context, config Config) (*Cluster, error) {
-	archives, err := writeImages(ctx, config)
+	out, err := exec.CommandContext(ctx, config.kubernetes("kubeadm"), "version", "--output=short").Output()
+	if err != nil {
+		return nil, fmt.Errorf("get kubeadm's version: %w", err)
+	}
+	version := strings.TrimSpace(string(out))
+	archives, err := writeImages(ctx, config, version)
 	if err != nil {
 		return nil, fmt.Errorf("build the cluster's images: %w", err)
 	}
@@ -73,7 +90,7 @@ func New(ctx context.Context, config Config) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the cluster's network: %w", err)
 	}
-	return &Cluster{config: config, network: network, archives: archives}, nil
+	return &Cluster{config: config, version: version, network: network, archives: archives}, nil
 }
 
 // Close kills the nodes and removes the network. The caller removes Config.Dir.
@@ -110,7 +127,7 @@ nodeRegistration: {taints: []}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: ` + version.Kubernetes + `
+kubernetesVersion: %s
 networking: {podSubnet: ` + podSubnet + `}
 etcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: "true"}]}}
 apiServer: {extraArgs: [%s]}
@@ -143,7 +160,7 @@ func extraArgs(args map[string]string) string {
 // kube-proxy and CoreDNS are ready.
 func (c *Cluster) Init(ctx context.Context, n *Node) error {
 	const file = "/etc/kubeadm.yaml"
-	config := fmt.Appendf(nil, initConfig, extraArgs(c.config.APIServerArgs), extraArgs(c.config.ControllerManagerArgs))
+	config := fmt.Appendf(nil, initConfig, c.version, extraArgs(c.config.APIServerArgs), extraArgs(c.config.ControllerManagerArgs))
 	if err := os.WriteFile(n.Path(file), config, 0o644); err != nil {
 		return err
 	}

@@ -17,15 +17,14 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
 // pauseImage is the sandbox image. Holdfast's own is used, which containerd then pins.
 const pauseImage = runtimehost.PauseImage
 
 // writeImages writes the archives that every node imports, and returns their paths.
-func writeImages(ctx context.Context, config Config) ([]string, error) {
-	images, err := systemImages(ctx, config)
+func writeImages(ctx context.Context, config Config, version string) ([]string, error) {
+	images, err := systemImages(ctx, config, version)
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +53,8 @@ func writeImages(ctx context.Context, config Config) ([]string, error) {
 }
 
 // systemImages returns the images that kubeadm requires, under the names that it lists.
-func systemImages(ctx context.Context, config Config) ([]ociimage.Image, error) {
-	list, err := exec.CommandContext(ctx, config.bin("tools", "kubeadm"), "config", "images", "list", "--kubernetes-version", version.Kubernetes).Output()
+func systemImages(ctx context.Context, config Config, version string) ([]ociimage.Image, error) {
+	list, err := exec.CommandContext(ctx, config.kubernetes("kubeadm"), "config", "images", "list", "--kubernetes-version", version).Output()
 	if err != nil {
 		return nil, fmt.Errorf("list kubeadm's images: %w", err)
 	}
@@ -67,7 +66,7 @@ func systemImages(ctx context.Context, config Config) ([]ociimage.Image, error) 
 	var r fileReader
 	// The control plane is one binary, and so one image with several names.
 	controlPlane := ociimage.Image{Files: map[string]ociimage.File{
-		"/controlplane": r.read(config.bin("tools", "controlplane")),
+		"/controlplane": r.read(config.kubernetes("controlplane")),
 		"/bin/sh":       r.read(busybox),
 		"/tmp":          {Mode: fs.ModeDir | fs.ModeSticky | 0o777},
 	}}
@@ -75,7 +74,7 @@ func systemImages(ctx context.Context, config Config) ([]ociimage.Image, error) 
 		controlPlane.Refs = append(controlPlane.Refs, refs[name]...)
 		controlPlane.Files["/usr/local/bin/"+name] = ociimage.File{Mode: 0o755, Content: []byte("#!/bin/sh\nexec /controlplane " + name + " \"$@\"\n")}
 	}
-	proxy := ociimage.Image{Refs: refs["kube-proxy"], Files: map[string]ociimage.File{"/usr/local/bin/kube-proxy": r.read(config.bin("tools", "kube-proxy"))}}
+	proxy := ociimage.Image{Refs: refs["kube-proxy"], Files: map[string]ociimage.File{"/usr/local/bin/kube-proxy": r.read(config.kubernetes("kube-proxy"))}}
 	iptables, err := iptablesFiles(ctx)
 	if err != nil {
 		return nil, err

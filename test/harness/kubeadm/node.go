@@ -26,14 +26,14 @@ type Node struct {
 	kubelet string // the unit that Init or Join enables
 }
 
-// nodeSetup takes the host's directory, name and address, and the directory of the binaries. The
+// nodeSetup takes the host's directory, name and address, the directory of the binaries, and kubeadm's path. The
 // mounts keep the directories that pods' hostPath volumes create off the outer host.
-const nodeSetup = `dir=$1 name=$2 address=$3 bin=$4
+const nodeSetup = `dir=$1 name=$2 address=$3 bin=$4 kubeadm=$5
 hostname "$name"; echo "$address $name" >>/etc/hosts
 mkdir -p "$dir/usr" "$dir/usr.work" "$dir/mnt" /var/lib/home
 mount -t overlay -o "lowerdir=/usr,upperdir=$dir/usr,workdir=$dir/usr.work" usr /usr
 mount -o bind "$dir/mnt" /mnt
-ln -sf "$bin"/holdfast "$bin"/holdfast-kubelet "$bin"/tools/kubeadm "$bin"/tools/kubectl "$bin"/runtime/helm "$bin"/runtime/ctr /usr/bin
+ln -sf "$bin"/holdfast "$bin"/holdfast-kubelet "$kubeadm" "$bin"/tools/kubectl "$bin"/runtime/helm "$bin"/runtime/ctr /usr/bin
 ln -sf holdfast-kubelet /usr/bin/kubelet`
 
 // AddNode boots a host with a running containerd that has the cluster's images. Its kubelet is not
@@ -99,7 +99,7 @@ func (n *Node) boot(ctx context.Context, config Config) error {
 	if err := n.host.Boot(ctx); err != nil {
 		return err
 	}
-	if _, err := n.host.Run(ctx, "sh", "-ec", nodeSetup, "setup", n.host.Dir, n.Name, n.Address.String(), config.bin()); err != nil {
+	if _, err := n.host.Run(ctx, "sh", "-ec", nodeSetup, "setup", n.host.Dir, n.Name, n.Address.String(), config.bin(), config.kubernetes("kubeadm")); err != nil {
 		return err
 	}
 	access, err := config.Registries.Access()

@@ -17,11 +17,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// TestVersionSkew checks that a node reports the minor version of its control plane, and sends no
+// TestVersionSkew checks that a node reports no newer minor version than its control plane has, and sends no
 // field that the control plane lacks. "make test-skew" runs it with each supported version.
 func TestVersionSkew(t *testing.T) {
 	t.Parallel()
-	want := utilversion.MustParseMajorMinor(cmp.Or(os.Getenv("HOLDFAST_KUBERNETES"), version.Kubernetes))
+	server := utilversion.MustParseMajorMinor(cmp.Or(os.Getenv("HOLDFAST_KUBERNETES"), version.Kubernetes))
+	want := utilversion.MustParseMajorMinor(version.Kubernetes)
+	if server.LessThan(want) {
+		want = server
+	}
 	n := joined.Start(t, joined.Config{})
 	wantVersion := func() {
 		t.Helper()
@@ -46,7 +50,7 @@ func TestVersionSkew(t *testing.T) {
 	n.StartAgent()
 	n.Eventually("the agent stores the version", func(context.Context) (bool, error) {
 		stored, err := os.ReadFile(stateFile)
-		return strings.Contains(string(stored), want.String()), err
+		return strings.Contains(string(stored), server.String()), err
 	})
 	n.Run(joined.Pod("db"))
 	wantVersion()
