@@ -207,3 +207,6 @@ func (k *Kubelet) OnImagesImported(refs []string) {
 		}
 	}
 }
+
+// OnContainerExit requests an inspection of a pod, for an exit that the runtime's event stream has yet to report.
+func (k *Kubelet) OnContainerExit(uid types.UID) { k.env.runtime.pleg.NotifyExit(uid) }

@@ -40,25 +40,37 @@ func (c Config) restoreExit(ctx context.Context, method string, req, reply any, 
 		return nil
 	}
 
-	var saved struct {
-		Status    int32
-		Timestamp time.Time
-	}
-	data, _ := os.ReadFile(c.store().criContainer(status.GetId(), exitFile))
-	if json.Unmarshal(data, &saved) != nil {
-		return nil // It has not started, or has ended with its shim or the host.
-	}
-
-	// The saved status may be that of a failed start. That ends the container too, and its restart policy decides.
-	status.State = runtimeapi.ContainerState_CONTAINER_EXITED
-	status.StartedAt = cmp.Or(status.StartedAt, status.CreatedAt)
-	status.FinishedAt = saved.Timestamp.UnixNano()
-	status.ExitCode = saved.Status
-	status.Reason = "Completed"
-	if saved.Status != 0 {
-		status.Reason = "Error"
+	// Without a saved exit, the container has not started, or has ended with its shim or the host.
+	// A saved exit may be that of a failed start. That ends the container too, and its restart policy decides.
+	if saved, ok := readExit(c.store().criContainer(status.GetId(), exitFile)); ok {
+		saved.applyTo(status)
 	}
 	return nil
+}
+
+// An exit is the end of a container's first process, as its shim has recorded it.
+type exit struct {
+	Status    int32
+	Timestamp time.Time
+}
+
+// readExit returns the exit in a file, and false if the file is missing or incomplete.
+func readExit(path string) (e exit, ok bool) {
+	data, _ := os.ReadFile(path)
+	err := json.Unmarshal(data, &e)
+	return e, err == nil
+}
+
+// applyTo makes status that of a container which has exited.
+func (e exit) applyTo(status *runtimeapi.ContainerStatus) {
+	status.State = runtimeapi.ContainerState_CONTAINER_EXITED
+	status.StartedAt = cmp.Or(status.StartedAt, status.CreatedAt)
+	status.FinishedAt = e.Timestamp.UnixNano()
+	status.ExitCode = e.Status
+	status.Reason = "Completed"
+	if e.Status != 0 {
+		status.Reason = "Error"
+	}
 }
 
 // discardExits keeps the shims from recording the exits of the containers that still run. Call it before signalling

@@ -16,7 +16,7 @@
 // to go stale.
 //
 // Run supervises containerd with package daemon until its context is done. For each containerd
-// process it probes health, reaps orphans, frees layers and replaces hung shims, in goroutines that it waits for.
+// process it probes health, follows exits, reaps orphans, frees layers and replaces hung shims, in goroutines that it waits for.
 // Other goroutines, which outlast each containerd, watch the host's network and repair the pod network.
 // Each pull has a goroutine that measures it, and ends with it.
 //
@@ -43,6 +43,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -126,6 +127,8 @@ type Config struct {
 	ReportProblem func(problem string)
 	// ReportNetwork, if not nil, receives the pod network's problems whenever they change.
 	ReportNetwork func([]health.Problem)
+	// ReportExit, if not nil, receives the pod of a container whose exit only [Host.Interceptors] report yet. It must not block.
+	ReportExit func(types.UID)
 	// Log receives containerd's state changes.
 	Log *slog.Logger
 
@@ -142,6 +145,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ReportNetwork == nil {
 		c.ReportNetwork = func([]health.Problem) {}
+	}
+	if c.ReportExit == nil {
+		c.ReportExit = func(types.UID) {}
 	}
 	return c
 }
@@ -367,6 +373,7 @@ func (h *Host) monitor(ctx context.Context, p *daemon.Process, previous networkS
 	cri := runtimeapi.NewRuntimeServiceClient(conn)
 	work.Go(func() { h.reapOrphans(ctx, cri) })
 	work.Go(func() { h.watchGarbage(ctx, conn) })
+	work.Go(func() { h.followEarlyExits(ctx, conn) })
 	work.Go(func() { h.shims.run(ctx, cri, h.reapPeriod) })
 	if err := h.watchHealth(ctx, conn); err != nil {
 		return errors.Join(err, p.Signal(syscall.SIGKILL))

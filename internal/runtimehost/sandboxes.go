@@ -20,8 +20,8 @@ const DefaultPodsPerShim = 10
 
 // Interceptors returns the interceptors for the kubelet's connection to containerd. They make the
 // sandboxes of the default handler cheaper, by sharing shims and by using a small seccomp profile.
-// They also detect when a hung shim blocks the kubelet, note removals, make pulls resumable, and give each
-// mirror its own credentials.
+// They also report the exits that the shims have recorded, detect when a hung shim blocks the kubelet, note removals,
+// make pulls resumable, and give each mirror its own credentials.
 func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 	groups := shimgroup.New(shimgroup.Config{
 		Size:     cmp.Or(h.cfg.PodsPerShim, DefaultPodsPerShim),
@@ -31,7 +31,7 @@ func (h *Host) Interceptors() []grpc.UnaryClientInterceptor {
 		Outdated: h.cfg.shimIsOutdated,
 	})
 	return []grpc.UnaryClientInterceptor{
-		h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.cfg.restoreExit, h.noteRemovals, h.trackPull,
+		h.cfg.confinePause, groups.Intercept, h.shims.intercept, h.cfg.restoreExit, h.cfg.reportEarlyExit, h.noteRemovals, h.trackPull,
 		h.cfg.Registries.Interceptor(h.cfg.certsDir(), h.cfg.logFile()),
 	}
 }

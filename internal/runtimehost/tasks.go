@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -26,6 +27,7 @@ const DefaultGrace = 30 * time.Second
 type task struct {
 	id      string
 	pod     string // NAMESPACE/NAME
+	podUID  types.UID
 	sandbox bool
 	pid     int // the PID of its first process
 }
@@ -35,20 +37,32 @@ func (c Config) tasks() ([]task, error) {
 	ids, err := names(c.bundle(criNamespace, ""))
 	var tasks []task
 	for _, id := range ids {
-		var spec struct{ Annotations map[string]string }
-		data, _ := os.ReadFile(filepath.Join(c.bundle(criNamespace, id), "config.json"))
-		if json.Unmarshal(data, &spec) != nil {
-			continue
+		if t, err := c.task(id); err == nil {
+			tasks = append(tasks, t)
 		}
-		const prefix = "io.kubernetes.cri."
-		tasks = append(tasks, task{
-			id:      id,
-			pod:     spec.Annotations[prefix+"sandbox-namespace"] + "/" + spec.Annotations[prefix+"sandbox-name"],
-			sandbox: spec.Annotations[prefix+"container-type"] == "sandbox",
-			pid:     c.initPID(id),
-		})
 	}
 	return tasks, err
+}
+
+// task reads a task from its bundle.
+func (c Config) task(id string) (task, error) {
+	data, err := os.ReadFile(filepath.Join(c.bundle(criNamespace, id), "config.json"))
+	if err != nil {
+		return task{}, err
+	}
+	var spec struct{ Annotations map[string]string }
+	if err := json.Unmarshal(data, &spec); err != nil {
+		return task{}, err
+	}
+
+	const prefix = "io.kubernetes.cri."
+	return task{
+		id:      id,
+		pod:     spec.Annotations[prefix+"sandbox-namespace"] + "/" + spec.Annotations[prefix+"sandbox-name"],
+		podUID:  types.UID(spec.Annotations[prefix+"sandbox-uid"]),
+		sandbox: spec.Annotations[prefix+"container-type"] == "sandbox",
+		pid:     c.initPID(id),
+	}, nil
 }
 
 // stop does what a container's shim would: it sends the stop signal, and waits until the container

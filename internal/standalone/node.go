@@ -73,7 +73,7 @@ func newNode(ctx context.Context, env *environment) (_ *node, err error) {
 	if env.externalRuntime() {
 		env.status.SetComponent(componentRuntime, control.External, env.cfg.ContainerRuntimeEndpoint)
 	} else {
-		if n.runtime, err = newRuntime(env, ports); err != nil {
+		if n.runtime, err = newRuntime(env, ports, n.reportExit); err != nil {
 			return nil, err
 		}
 		if n.services, err = newServices(env, n.api, n.runtime, n.hostPorts); err != nil {

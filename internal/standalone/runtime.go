@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -79,8 +80,8 @@ func (a *agent) pruneDownloads(ctx context.Context, dryRun bool) (bytes int64, e
 }
 
 // newRuntime configures the private containerd. ports are the node's ports that pods may connect to.
-// The first must be the API's port.
-func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
+// The first must be the API's port. reportExit is [runtimehost.Config.ReportExit].
+func newRuntime(env *environment, ports []int, reportExit func(types.UID)) (*privateRuntime, error) {
 	dir, err := runtimehost.FindRuntimeDir()
 	if err != nil {
 		return nil, err
@@ -100,6 +101,7 @@ func newRuntime(env *environment, ports []int) (*privateRuntime, error) {
 	cfg.Handlers = env.cfg.RuntimeHandlers
 	cfg.PodsPerShim = ptr.Deref(env.cfg.PodsPerShim, 0)
 	cfg.ReportProblem = env.reportRuntime
+	cfg.ReportExit = reportExit
 	cfg.ReportNetwork = env.status.Reporter("pod network", health.Node(env.cfg.NodeName))
 	return &privateRuntime{Host: runtimehost.New(cfg), imageGate: imagedir.NewGate(), imagesRestored: make(chan struct{})}, nil
 }
@@ -120,6 +122,9 @@ func (e *environment) reportRuntime(problem string) {
 		Hint:     "pods keep running, but cannot be started, stopped or exec-probed until containerd recovers",
 	}})
 }
+
+// reportExit passes an exit from the runtime to the kubelet, which is created later.
+func (n *node) reportExit(pod types.UID) { n.kubelet.OnContainerExit(pod) }
 
 // runtimeProblems checks the [standardPaths] and the private containerd, and returns their problems.
 func (n *node) runtimeProblems(ctx context.Context) []health.Problem {

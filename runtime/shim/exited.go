@@ -41,17 +41,18 @@ func (s killSkipper) intercept(ctx context.Context, unmarshal ttrpc.Unmarshaler,
 	if err := unmarshal(&kill); err != nil {
 		return nil, err
 	}
-	if kill.GetAll() && kill.GetExecID() == "" && s.isEmpty(ctx, kill.GetID()) {
-		return &types.Empty{}, nil
+	if kill.GetAll() && kill.GetExecID() == "" {
+		if state, err := s.tasks.State(ctx, &task.StateRequest{ID: kill.GetID()}); err == nil && isEmpty(ctx, state) {
+			return &types.Empty{}, nil
+		}
 	}
 	return method(ctx, unmarshal)
 }
 
 // isEmpty reports whether a container has exited in a PID namespace of its own. The kernel reports the exit of a
 // namespace's first process only after all others are gone. In the pod's or the host's namespace, others may remain.
-func (s killSkipper) isEmpty(ctx context.Context, id string) bool {
-	state, err := s.tasks.State(ctx, &task.StateRequest{ID: id})
-	return err == nil && state.GetStatus() == tasktypes.Status_STOPPED && !runc.ShouldKillAllOnExit(ctx, state.GetBundle())
+func isEmpty(ctx context.Context, state *task.StateResponse) bool {
+	return state.GetStatus() == tasktypes.Status_STOPPED && !runc.ShouldKillAllOnExit(ctx, state.GetBundle())
 }
 
 // A deleteSkipper omits "runc delete --force" for a container that its shim has already deleted. containerd cleans

@@ -35,10 +35,15 @@ func saveExit(id string) error {
 	if err != nil {
 		return nil // The container still runs, has outlived its shim, or was stopped by the node.
 	}
-	workDir, err := os.Readlink("work") // ROOT/io.containerd.runtime.v2.task/NAMESPACE/ID
+	workDir, err := os.Readlink("work")
 	if err != nil {
 		return err
 	}
-	root := filepath.Join(workDir, "..", "..", "..")
-	return os.WriteFile(filepath.Join(root, "io.containerd.grpc.v1.cri", "containers", id, exitFile), status, 0o600)
+	return os.WriteFile(criPath(workDir, id, exitFile), status, 0o600)
+}
+
+// criPath returns a path in the CRI service's directory for a container. containerd's root directory and its state
+// directory both have one, next to the task's directory io.containerd.runtime.v2.task/NAMESPACE/ID.
+func criPath(taskDir, id, name string) string {
+	return filepath.Join(taskDir, "..", "..", "..", "io.containerd.grpc.v1.cri", "containers", id, name)
 }

@@ -1,6 +1,7 @@
 // Command shim is containerd's shim for runc, limited to one CPU at a time. It also delivers the whole
 // input of an executed process, and saves a container's exit status; see outputHolder and exitSaver.
 // After an exit it omits two calls of runc that would do nothing; see killSkipper and deleteSkipper.
+// It announces most exits before containerd does; see exitAnnouncer.
 //
 // containerd gives a shim four CPUs, and the shim collects its garbage every 30 s, which wakes a
 // thread for each. A shim only waits for processes and copies their output, so one CPU is enough.
@@ -32,6 +33,12 @@ func main() {
 		ID:       "skip-kill",
 		Requires: []plugin.Type{plugins.TTRPCPlugin},
 		InitFn:   newKillSkipper,
+	})
+	registry.Register(&plugin.Registration{
+		Type:     plugins.ServicePlugin,
+		ID:       "announce-exit",
+		Requires: []plugin.Type{plugins.TTRPCPlugin, plugins.EventPlugin},
+		InitFn:   newExitAnnouncer,
 	})
 	shim.RunShim(context.Background(), exitSaver{deleteSkipper{manager.NewShimManager("io.containerd.runc.v2")}})
 }

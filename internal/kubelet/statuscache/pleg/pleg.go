@@ -130,6 +130,9 @@ func (g *Generator) Events() <-chan observed.Event { return g.events }
 // does not block. The cache reflects the inspection; an event is sent only if the pod changed.
 func (g *Generator) Trigger(uid types.UID) { g.inbox.request(uid) }
 
+// NotifyExit has the effect of a stream event for the exit of one of a pod's containers. It does not block.
+func (g *Generator) NotifyExit(uid types.UID) { g.inbox.markStreamed(uid, urgent) }
+
 // DeferInspection announces that the caller is about to change a pod and will call Trigger
 // afterwards. Until then, within the bounds of Config.MaxDeferral, stream events for the pod cause no
 // inspection. It does not block.
