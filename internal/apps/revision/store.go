@@ -20,10 +20,11 @@ import (
 const storeVersion = 1
 
 // A Store persists the records of all applications in one file, so that a document moves between two
-// of them atomically. It is not safe for concurrent use.
+// of them atomically. Only the large documents of past revisions are elsewhere; see archive.go. It is not safe for
+// concurrent use.
 type Store struct {
 	Path string
-	// saved is the fingerprint of the file, or zero if there is no file.
+	// saved is the fingerprint of the file with its archived documents, or zero if there is no file.
 	saved [sha256.Size]byte
 }
 
@@ -32,16 +33,39 @@ type storeFile struct {
 	Applications map[string]storedRecord `json:"applications"`
 	// Removed are the records that have RemovedAt.
 	Removed map[string]storedRecord `json:"removed,omitempty"`
-	// Inherited is written as an empty list. Without the key, 0.11.0 would hold the pending edits after a fallback.
-	Inherited []string `json:"inherited,omitzero"`
 	// Masked is always written as true. A file without it needs [migrate.Applications].
 	Masked bool `json:"masked,omitempty"`
 	// Documents has each version of a document once. The keyring encrypts the Secrets in a list of this
 	// shape, and omits those that it cannot decrypt.
 	Documents []storedDocument `json:"documents"`
+	// Archived has the documents that are not in Documents.
+	Archived []archivedDocument `json:"archived,omitempty"`
 
 	// texts has the texts of Documents.
 	texts manifest.Splicer
+}
+
+func newStoreFile() *storeFile {
+	return &storeFile{Version: storeVersion, Applications: map[string]storedRecord{}, Removed: map[string]storedRecord{}, Masked: true}
+}
+
+func (f *storeFile) put(name string, r storedRecord) {
+	if r.RemovedAt.IsZero() {
+		f.Applications[name] = r
+	} else {
+		f.Removed[name] = r
+	}
+}
+
+func (f *storeFile) add(d manifest.Document, ref int) {
+	f.Documents = append(f.Documents, storedDocument{Saved: f.texts.Saved(d), Ref: ref})
+}
+
+// records returns Applications and Removed in one map.
+func (f *storeFile) records() map[string]storedRecord {
+	all := maps.Collect(maps.All(f.Removed))
+	maps.Copy(all, f.Applications)
+	return all
 }
 
 // fingerprint changes with the content of the file. Its cost does not depend on the size of the documents.
@@ -59,6 +83,8 @@ func (f *storeFile) fingerprint() ([sha256.Size]byte, error) {
 type storedRecord struct {
 	*Record
 	datastate.Stored
+	// Archived completes entries of the history, by their numbers.
+	Archived map[int]archivedRevision `json:"archived,omitempty"`
 }
 
 type storedDocument struct {
@@ -91,6 +117,7 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 	if err != nil {
 		return nil, err
 	}
+	s.unarchive(&file)
 
 	docs := map[int]manifest.Document{}
 	for i, d := range file.Documents {
@@ -102,10 +129,8 @@ func (s *Store) Decode(data []byte, parser *manifest.Parser) (map[string]*Record
 		return nil, err
 	}
 
-	all := maps.Collect(maps.All(file.Removed))
-	maps.Copy(all, file.Applications)
 	records := map[string]*Record{}
-	for name, stored := range all {
+	for name, stored := range file.records() {
 		r := stored.Record
 		if err := r.resolve(docs, parser); err != nil {
 			return nil, fmt.Errorf("%s: application %s: %w", s.Path, name, err)
@@ -167,23 +192,18 @@ func (r *Record) revisions() []*Revision {
 }
 
 func fileOf(records map[string]*Record) *storeFile {
-	file := &storeFile{Version: storeVersion, Applications: map[string]storedRecord{}, Removed: map[string]storedRecord{}, Inherited: []string{}, Masked: true}
+	file := newStoreFile()
 	refs := map[[sha256.Size]byte]int{}
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		r := records[name]
-		stored := storedRecord{Record: r, Stored: r.Data.Stored()}
-		if r.RemovedAt.IsZero() {
-			file.Applications[name] = stored
-		} else {
-			file.Removed[name] = stored
-		}
+		file.put(name, storedRecord{Record: r, Stored: r.Data.Stored()})
 		for _, rev := range r.revisions() {
 			rev.Refs = nil
 			for _, d := range rev.Documents {
 				sum := d.Sum()
 				if refs[sum] == 0 {
 					refs[sum] = len(file.Documents) + 1
-					file.Documents = append(file.Documents, storedDocument{Saved: file.texts.Saved(d), Ref: refs[sum]})
+					file.add(d, refs[sum])
 				}
 				rev.Refs = append(rev.Refs, refs[sum])
 			}
@@ -192,7 +212,7 @@ func fileOf(records map[string]*Record) *storeFile {
 	return file
 }
 
-// Encode returns the content of the file, before its encryption.
+// Encode returns the content of a file that needs no archive, before its encryption.
 func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
 	file := fileOf(records)
 	data, err := statefile.Encode(s.Path, file)
@@ -204,14 +224,31 @@ func (s *Store) Encode(records map[string]*Record) ([]byte, error) {
 
 // Save writes the records if they have changed. Each must have an active revision.
 func (s *Store) Save(records map[string]*Record) error {
+	// While an upgrade may be undone, the previous release must find every revision.
+	return s.save(records, !statefile.IsOnTrial())
+}
+
+func (s *Store) save(records map[string]*Record, usesArchive bool) error {
 	file := fileOf(records)
 	sum, err := file.fingerprint()
 	if err != nil || sum == s.saved {
 		return err
 	}
+
+	// In this order, a crash leaves a file whose archived documents all exist.
+	present, err := s.listArchive()
+	if err != nil {
+		return err
+	}
+	if usesArchive {
+		if file, err = s.archive(file, present); err != nil {
+			return err
+		}
+	}
 	if err := keyring.SaveSpliced(s.Path, file, file.texts.Splice); err != nil {
 		return err
 	}
 	s.saved = sum
+	s.pruneArchive(file, present)
 	return nil
 }

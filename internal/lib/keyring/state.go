@@ -199,12 +199,15 @@ func (s state) entries() []entry { return slices.Concat(slices.Collect(maps.Valu
 
 func (s state) hasPlaintext() bool { return slices.ContainsFunc(s.entries(), entry.isSecret) }
 
-func (e entry) isSecret() bool {
+func (e entry) isSecret() bool { return IsSecret(e[documentMember]) }
+
+// IsSecret reports whether a state file encrypts a document, which is JSON.
+func IsSecret(document []byte) bool {
 	var object struct {
 		APIVersion string `json:"apiVersion"`
 		Kind       string `json:"kind"`
 	}
-	return json.Unmarshal(e[documentMember], &object) == nil && object.APIVersion == "v1" && object.Kind == "Secret"
+	return json.Unmarshal(document, &object) == nil && object.APIVersion == "v1" && object.Kind == "Secret"
 }
 
 func (s state) seal(keys *Keyring) {

@@ -38,6 +38,14 @@ var (
 	ErrOnTrial = errors.New("an upgrade is on trial, and the previous release could not read the file")
 )
 
+// IsOnTrial reports whether an upgrade may still be undone.
+func IsOnTrial() bool { return mayExist(trialMarker) }
+
+func mayExist(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
 // Load reads a file of a version up to newest. After an error it returns the zero T. The error for a missing
 // file matches [fs.ErrNotExist].
 func Load[T any](path string, newest int) (T, error) {
@@ -117,7 +125,7 @@ func checkVersion(path string, data []byte, trialMarker string) error {
 	if err != nil || version == 1 {
 		return err
 	}
-	if _, err := os.Stat(trialMarker); errors.Is(err, fs.ErrNotExist) {
+	if !mayExist(trialMarker) {
 		return nil
 	}
 	present, _ := os.ReadFile(path) // a missing or damaged file permits only version 1
