@@ -77,6 +77,15 @@ func ResetPeak(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0o200)
 }
 
+// Written returns the bytes that a process and the children that it has reaped have written to disks, in whole pages.
+func Written(pid int) (int64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+	if err != nil {
+		return 0, err
+	}
+	return numberField(string(text), "write_bytes:")
+}
+
 // childCPU returns the sum of cutime and cstime in the text of /proc/PID/stat.
 func childCPU(stat string) (time.Duration, error) {
 	// The command name may contain spaces and parentheses.

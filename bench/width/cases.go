@@ -117,6 +117,7 @@ sed -i s,/var/lib/old,/var/lib/new, ` + manifestDir + `/mover.yaml; holdfast wai
 		// These two wait for the new pod, but not for the minute of its trial.
 		{name: "restart app1", needs: add, command: "holdfast restart app1; holdfast kubectl rollout status deployment/app1"},
 		{name: "rollback app0", needs: edit, command: "holdfast rollback app0; holdfast kubectl rollout status deployment/app0"},
+		change("edit all applications", "sed -i -E 's/value: (first|second)/value: third/' "+manifestDir+"/app*.yaml"),
 		change("remove all applications", "rm "+manifestDir+"/app*.yaml"),
 		{
 			name: "restore of the node", needs: fileBackup, command: "holdfast restore --overwrite --yes node.tar.zst",

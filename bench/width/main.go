@@ -1,5 +1,5 @@
 // Command width measures how the cost of each command and endpoint grows with the node. It runs them on a node of a
-// usual size and on one of ten times that size, and compares their CPU.
+// usual size and on one of ten times that size, and compares their CPU, API requests and bytes written.
 //
 // Each node is on an isolated host, where this program runs again to measure it.
 package main
@@ -30,6 +30,9 @@ const (
 	factor = 10
 	// worst is the number of rows in the page.
 	worst = 5
+	// A smaller count of the usual node is rounded up to these for its ratio, because an idle node also renews its Lease
+	// and saves its store.
+	minRequests, minWritten = 1, 256 << 10
 	// optionsVariable passes the options to the program on the isolated host.
 	optionsVariable = "HOLDFAST_BENCH_WIDTH"
 )
@@ -42,12 +45,16 @@ type options struct {
 	Seed                 uint64
 }
 
-// A cost is the result of a case on one node. Sizes are peak resident bytes.
+// A cost is the result of a case on one node. The memory is the peak of resident bytes.
 type cost struct {
 	Name string
 	// Command is the CPU of the command with its children, and Agent that of the agent and the dashboard.
 	Command, Agent             time.Duration
 	CommandMemory, AgentMemory int64
+	// Requests are those that the API has served, to any client.
+	Requests float64
+	// Written are the bytes that the command and the agent have written to disks.
+	Written int64
 }
 
 func (c cost) cpu() float64 { return (c.Command + c.Agent).Seconds() }
@@ -154,26 +161,37 @@ func measureIsolated(ctx context.Context, o options, size int, profiles string) 
 	return costs, err
 }
 
+// A comparison has the costs of one case on both nodes.
+type comparison struct{ usual, large cost }
+
+func (c comparison) cpu() float64      { return c.large.cpu() / c.usual.cpu() }
+func (c comparison) requests() float64 { return c.large.Requests / max(c.usual.Requests, minRequests) }
+func (c comparison) written() float64 {
+	return float64(c.large.Written) / float64(max(c.usual.Written, minWritten))
+}
+func (c comparison) highest() float64 { return max(c.cpu(), c.requests(), c.written()) }
+
 // format returns a table of the cases with the highest ratios. usual and large have the same cases in the same order.
 func format(size int, usual, large []cost, limit int) string {
-	type row struct {
-		usual, large cost
-		ratio        float64
-	}
-	rows := make([]row, len(usual))
+	rows := make([]comparison, len(usual))
 	for i := range rows {
-		rows[i] = row{usual[i], large[i], large[i].cpu() / usual[i].cpu()}
+		rows[i] = comparison{usual[i], large[i]}
 	}
-	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(b.ratio, a.ratio) })
+	slices.SortStableFunc(rows, func(a, b comparison) int { return cmp.Compare(b.highest(), a.highest()) })
 
 	var text strings.Builder
-	fmt.Fprintf(&text, "| case | CPU, %d applications | CPU, %d | ratio | the command's peak memory | the agent's |\n|---|--:|--:|--:|--:|--:|\n", size, size*factor)
+	fmt.Fprintf(&text, "| case, with %d → %d applications | CPU | ratio | API requests | ratio | written | ratio | the command's peak memory | the agent's |\n", size, size*factor)
+	text.WriteString("|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, r := range rows[:min(limit, len(rows))] {
-		fmt.Fprintf(&text, "| %s | %.3f s | %.3f s | %.1f | %s | %s |\n", r.usual.Name, r.usual.cpu(), r.large.cpu(), r.ratio,
-			formatGrowth(r.usual.CommandMemory, r.large.CommandMemory), formatGrowth(r.usual.AgentMemory, r.large.AgentMemory))
+		u, l := r.usual, r.large
+		fmt.Fprintf(&text, "| %s | %.3f → %.3f s | %.1f | %.0f → %.0f | %.1f | %.1f → %.1f MiB | %.1f | %s | %s |\n",
+			u.Name, u.cpu(), l.cpu(), r.cpu(), u.Requests, l.Requests, r.requests(), mebibytes(u.Written), mebibytes(l.Written), r.written(),
+			formatGrowth(u.CommandMemory, l.CommandMemory), formatGrowth(u.AgentMemory, l.AgentMemory))
 	}
 	return text.String()
 }
+
+func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
 func formatGrowth(from, to int64) string {
 	if to == 0 {

@@ -50,8 +50,9 @@ func measureNode(ctx context.Context, o options) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
-		fmt.Fprintf(os.Stderr, "%s %d applications, %s: command %.3f s, %d MiB; agent %.3f s\n",
-			time.Now().Format(time.TimeOnly), o.Size, c.name, result.Command.Seconds(), result.CommandMemory>>20, result.Agent.Seconds())
+		fmt.Fprintf(os.Stderr, "%s %d applications, %s: command %.3f s, %d MiB; agent %.3f s; %.0f requests, %.1f MiB written\n",
+			time.Now().Format(time.TimeOnly), o.Size, c.name, result.Command.Seconds(), result.CommandMemory>>20, result.Agent.Seconds(),
+			result.Requests, mebibytes(result.Written))
 		costs = append(costs, result)
 	}
 	return json.NewEncoder(os.Stdout).Encode(costs)
@@ -99,6 +100,14 @@ func measure(ctx context.Context, c benchCase, profiles string) (_ cost, err err
 		defer stop()
 		url = address + c.dashboard
 	}
+	// Reading the counts costs the agent CPU, so it is outside of the time that is measured.
+	if _, err := awaitIdle(ctx); err != nil {
+		return cost{}, err
+	}
+	countsBefore, err := readCounts(ctx)
+	if err != nil {
+		return cost{}, err
+	}
 	before, err := awaitIdle(ctx)
 	if err != nil {
 		return cost{}, err
@@ -126,6 +135,12 @@ func measure(ctx context.Context, c benchCase, profiles string) (_ cost, err err
 		}
 	}
 	after, err := awaitIdle(ctx)
+	if err != nil {
+		return cost{}, err
+	}
+	countsAfter, err := readCounts(ctx)
+	result.Requests = (countsAfter.requests - countsBefore.requests) / float64(runs)
+	result.Written = (result.Written + countsAfter.written - countsBefore.written) / int64(runs)
 	result.Command /= time.Duration(runs)
 	result.Agent = (cpuOf(after) - cpuOf(before)) / time.Duration(runs)
 	for _, p := range after {
@@ -142,7 +157,9 @@ func runCommand(ctx context.Context, command string, c *cost) error {
 	}
 	state := cmd.ProcessState
 	c.Command += state.UserTime() + state.SystemTime()
-	c.CommandMemory = max(c.CommandMemory, int64(state.SysUsage().(*syscall.Rusage).Maxrss)<<10) //nolint:unconvert // int32 on arm
+	usage := state.SysUsage().(*syscall.Rusage)
+	c.CommandMemory = max(c.CommandMemory, int64(usage.Maxrss)<<10) //nolint:unconvert // int32 on arm
+	c.Written += int64(usage.Oublock) * 512                         //nolint:unconvert // int32 on arm
 	return nil
 }
 
