@@ -20,7 +20,7 @@ type route struct {
 	dir   string
 }
 
-// id identifies a route, with all that [build.owner] reads of its lists.
+// id identifies a route, with all that [inclusionOf] reads of its lists.
 func (r route) id() string {
 	id := []byte(r.dir)
 	for _, l := range r.lists {
