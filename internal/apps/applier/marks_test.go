@@ -84,7 +84,7 @@ func TestCopiesAreNotPruned(t *testing.T) {
 
 	t.Run("from a backup that predates the upgrade", func(t *testing.T) {
 		c, state := newCluster(t, cfg), filepath.Join(t.TempDir(), "applied.json")
-		testkit.WriteFile(t, state, `{"version": 1, "documents": [], "applications": true}`)
+		testkit.WriteFile(t, state, `{"version": 1, "documents": []}`)
 		c.applyUnmarked("defined")
 		c.applyUnmarked("retained")
 		saved := c.backUp("configmaps/defined")

@@ -25,8 +25,6 @@ const stateVersion = 1
 type stateFile struct {
 	Version   int             `json:"version"`
 	Documents []savedDocument `json:"documents"`
-	// Applications is always written as true. Without the key, 0.11.0 would discard all revisions after a fallback.
-	Applications bool `json:"applications,omitempty"`
 	// Unmarked is the field of the same name in [marks]. It is absent from the files of releases before 0.7.0.
 	Unmarked []types.UID `json:"unmarked,omitzero"`
 }
@@ -102,7 +100,7 @@ func (s *acceptedSet) load(log *slog.Logger) error {
 	if errors.Is(err, statefile.ErrNewer) {
 		return err
 	}
-	s.dirty = !saved.Applications
+	s.dirty = err != nil
 	s.unmarked = saved.Unmarked
 
 	for _, sd := range saved.Documents {
@@ -127,7 +125,7 @@ func (s *acceptedSet) save() error {
 		return nil
 	}
 
-	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Applications: true, Unmarked: s.unmarked}
+	state := stateFile{Version: stateVersion, Documents: []savedDocument{}, Unmarked: s.unmarked}
 	keys := slices.SortedFunc(maps.Keys(s.docs), func(k, l manifest.Key) int {
 		a, b := s.docs[k], s.docs[l]
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), bytes.Compare(a.Written, b.Written))

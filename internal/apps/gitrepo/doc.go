@@ -15,7 +15,6 @@
 // A node whose configuration no longer names the repository retains the stored revision until
 // [Repository.Forget], because a configuration file that is lost must not remove applications.
 //
-//	settings.go    the section manifestRepository
 //	repository.go  the loop; decide.go: its decisions, as pure functions
 //	fetch.go       the process holdfast-git
 //	checkout.go    reading the files of a commit

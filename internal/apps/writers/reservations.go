@@ -42,9 +42,7 @@ func (all reservations) of(key workload.Key) sets.Set[poddata.Location] {
 
 // record is the content of the state file.
 type record struct {
-	Version int `json:"version"`
-	// Adopted is only preserved. Without it, Holdfast 0.11.0 could turn the one-writer rule off after a failed upgrade.
-	Adopted      bool         `json:"adopted,omitempty"`
+	Version      int          `json:"version"`
 	Reservations reservations `json:"places,omitempty"`
 }
 

@@ -38,9 +38,6 @@ const (
 // mark is the content of markFile.
 type mark struct {
 	Version int `json:"version"`
-	// These flags are only written. Without them, Holdfast 0.11.0 would use other defaults after a downgrade.
-	AllStaticPodFiles    bool `json:"allStaticPodFiles,omitempty"`
-	WritableReadOnlyMany bool `json:"writableReadOnlyMany,omitempty"`
 }
 
 // LockRootDir locks the existing directory dir until release is called or this process exits. It
@@ -88,8 +85,7 @@ func markRootDir(dir string) error {
 	if err != nil || marked {
 		return err
 	}
-	m := mark{Version: version, AllStaticPodFiles: true, WritableReadOnlyMany: true}
-	return statefile.SaveIndented(filepath.Join(dir, markFile), m, 0o644)
+	return statefile.SaveIndented(filepath.Join(dir, markFile), mark{Version: version}, 0o644)
 }
 
 // inspect validates dir and reports whether it has Holdfast's marker.

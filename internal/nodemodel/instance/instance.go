@@ -47,8 +47,8 @@ type Instance struct {
 	Generation int
 }
 
-// currentGeneration is the generation of new instances. Holdfast 0.11.0 derives its defaults from the number, so a lower
-// one would make it less safe after a failed upgrade.
+// currentGeneration is the generation of new instances. Only the generation 0 is treated differently from the others;
+// see [Instance.MarksAllVolumes].
 const currentGeneration = 8
 
 // MarksAllVolumes reports whether the instance has written its ID to all of its pools and PersistentVolumes. One that

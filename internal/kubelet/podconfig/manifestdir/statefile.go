@@ -22,17 +22,13 @@ type stateFile struct {
 	Kustomize savedKustomize   `json:"kustomize"`
 	// Invalid has the files that retain documents of other files.
 	Invalid []InvalidFile `json:"invalid,omitempty"`
-	// Rejected is only written. Without the key, a kubelet of 0.11.0 would reject some valid files after a downgrade.
-	Rejected struct{} `json:"rejected"`
 	// Duplicates is written only with [Config.PreferOriginals], and then even if it is empty.
 	Duplicates []string `json:"duplicates,omitzero"`
 }
 
 // savedKustomize is the part of the state file that concerns kustomizations.
 type savedKustomize struct {
-	// Checked is always written as true. Without the key, 0.11.0 would not build some kustomizations after a fallback.
-	Checked bool     `json:"checked"`
-	Bases   []string `json:"bases,omitempty"`
+	Bases []string `json:"bases,omitempty"`
 }
 
 // restore loads the documents that were active when the agent last ran. It only logs documents that
@@ -124,7 +120,7 @@ func (d *Dir) save() {
 	}
 
 	s := stateFile{Version: stateVersion, Documents: []manifest.Saved{}, Invalid: invalid, Duplicates: duplicates}
-	s.Kustomize = savedKustomize{Checked: true, Bases: d.scanner.bases}
+	s.Kustomize = savedKustomize{Bases: d.scanner.bases}
 	var texts manifest.Splicer
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, texts.Saved(doc))

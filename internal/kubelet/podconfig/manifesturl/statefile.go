@@ -27,8 +27,6 @@ type stateFile struct {
 	Documents []savedDocument `json:"documents"`
 	// Signed contains the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
-	// Rejected is only written. Without the key, a kubelet of 0.11.0 would reject some valid responses after a downgrade.
-	Rejected struct{} `json:"rejected"`
 }
 
 type savedDocument struct {

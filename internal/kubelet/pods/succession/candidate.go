@@ -81,7 +81,7 @@ func (g *Gate) others(ctx context.Context, w Writer) ([]Writer, error) {
 		}
 		status, err := g.cfg.Inspect(ctx, pod.UID)
 		if err == nil && hasLiveContainer(status) {
-			others = append(others, orphanOf(&pod, status, w))
+			others = append(others, orphanOf(&pod, status))
 		}
 		errs = append(errs, err)
 	}

@@ -146,7 +146,7 @@ func TestWait(t *testing.T) {
 		"a pod before its resync": {func(n *fakeNode) { n.add(old); n.orphan(old) }, shutdown},
 		"a pod that has ended":    {func(n *fakeNode) { n.run(old); n.workers[0].State = lifecycle.Terminated }, 0},
 		"forced deletion":         {func(n *fakeNode) { n.orphan(old) }, shutdown},
-		"orphan without a record": {func(n *fakeNode) { n.orphan(old); clear(n.records) }, shutdown},
+		"orphan without a record": {func(n *fakeNode) { n.orphan(old); clear(n.records) }, 0},
 		"unreadable source":       {func(n *fakeNode) { n.orphan(asStatic(podOf("pg", "/db"))); n.unsynced = true }, errorTimeout},
 		"a claim elsewhere":       {func(n *fakeNode) { n.run(onClaim) }, 0},
 		"a claim on the directory": {func(n *fakeNode) {

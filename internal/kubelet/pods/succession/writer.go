@@ -58,15 +58,15 @@ func Annotate(annotations map[string]string, pod *v1.Pod) map[string]string {
 	return annotations
 }
 
-// orphanOf describes a pod that only the runtime knows.
-func orphanOf(pod *observed.Pod, status *observed.Status, successor Writer) Writer {
+// orphanOf describes a pod that only the runtime knows. It has no data if no sandbox has a record.
+func orphanOf(pod *observed.Pod, status *observed.Status) Writer {
 	w := Writer{UID: pod.UID, Name: pod.Name, Terminating: true, Started: true}
 	for _, sandbox := range status.Sandboxes {
 		if json.Unmarshal([]byte(sandbox.GetAnnotations()[sandboxAnnotation]), &w) == nil && w.Workload.Name != "" {
 			return w
 		}
 	}
-	return unrecordedOrphan(w, pod, successor)
+	return w
 }
 
 // hasLiveContainer reports whether a container runs or may be starting. A sandbox alone writes nothing.
