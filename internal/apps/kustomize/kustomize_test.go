@@ -96,7 +96,7 @@ func TestBuild(t *testing.T) {
 		{"invalid object", files{kustomization: listsA, "a.yaml": a + "dta: {}\n"}, "!" + kustomization, `did you mean "data"?`},
 		{"file outside the root", files{"k/" + kustomization: "resources: [../.a.yaml]\n", ".a.yaml": a}, "!k/" + kustomization, "security"},
 		{"cycle", files{"x/" + kustomization: "resources: [../y1]\n", "y1/" + kustomization: "resources: [../x]\n"}, "!x/" + kustomization + " !y1/" + kustomization, "cycle"},
-		{"Helm chart", files{kustomization: "helmCharts: [{name: c}]\n"}, "!" + kustomization, "helmCharts is not supported"},
+		{"Helm chart", files{kustomization: "helmCharts: [{name: c}]\n"}, "!" + kustomization, "helmCharts is not supported; put the chart and its values into a HelmChart"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			set := read(t, tt.files)

@@ -33,7 +33,7 @@ func fileOf(source string) string { return source[strings.Index(source, "=")+1:]
 
 func checkKustomization(k *types.Kustomization, generators []generator) error {
 	if len(k.HelmCharts) > 0 || len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
-		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
+		return errors.New("helmCharts is not supported; put the chart and its values into a HelmChart of helm.cattle.io/v1, and list that file in resources")
 	}
 	// Each entry is either the path of a plugin's configuration or the configuration itself, so it is checked as both.
 	for _, inline := range slices.Concat(k.Generators, k.Transformers, k.Validators) {
