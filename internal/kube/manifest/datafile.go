@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
@@ -14,7 +15,34 @@ import (
 // largeFile is the size, in bytes, above which a file counts as large.
 const largeFile = 64 << 10
 
-func isLargeDataFile(text []byte) bool { return len(text) > largeFile && !mentionsType(text) }
+func isLargeDataFile(text []byte) bool {
+	return len(text) > largeFile && (!mentionsType(text) || hasOnlyOtherKeys(text))
+}
+
+// hasOnlyOtherKeys reports whether the lines of a text show that its documents are mappings without the top-level keys
+// apiVersion and kind. The values of a chart often have those keys further down.
+func hasOnlyOtherKeys(text []byte) bool {
+	inMapping := false
+	for line := range bytes.Lines(text) {
+		if isSeparator(line) {
+			inMapping, line = false, line[len("---"):]
+		}
+		content := bytes.TrimSpace(line)
+		switch {
+		case len(content) == 0, content[0] == '#':
+		case unicode.IsLetter(rune(line[0])):
+			key, _, _ := bytes.Cut(content, []byte(":"))
+			key = bytes.TrimSpace(key)
+			if bytes.EqualFold(key, []byte("apiVersion")) || bytes.EqualFold(key, []byte("kind")) {
+				return false
+			}
+			inMapping = true
+		case !inMapping, line[0] != ' ' && line[0] != '-': // another style, which only the parser can read
+			return false
+		}
+	}
+	return true
+}
 
 // mentionsType reports whether a text has the words apiVersion and kind, in any case.
 func mentionsType(text []byte) bool {

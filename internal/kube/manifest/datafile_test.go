@@ -66,3 +66,21 @@ func TestLargeDataFileIsNotParsed(t *testing.T) {
 		t.Errorf("a large manifest is not read: %v", r.Problems)
 	}
 }
+
+func TestLargeValuesWithObjectsAreNotParsed(t *testing.T) {
+	rows := "rows:\n" + strings.Repeat("- a\n", largeFile)
+	for text, want := range map[string]bool{
+		"# values\nextra:\n- apiVersion: v1\n  kind: Secret\n":   true,
+		"extra:\n  apiVersion: v1\n  kind: Secret\n--- # more\n": true,
+		"apiVersion: v1\n kind: Secret\n":                        false,
+		"a: b\n---\nKind : Secret\napiversion : v1\n":            false,
+		"'apiVersion': v1\n'kind': Secret\n":                     false,
+		"a: b\n---\n  apiVersion: v1\n  kind: Secret\n---\n":     false,
+		"a: b\n--- {apiVersion: v1, kind: Secret}\n---\n":        false,
+		"- apiVersion: v1\n  kind: Secret\n---\n":                false,
+	} {
+		if got := isLargeDataFile([]byte(text + rows)); got != want {
+			t.Errorf("%q: got %t, want %t", text, got, want)
+		}
+	}
+}
