@@ -4,6 +4,7 @@ go 1.26.8
 
 require (
 	filippo.io/age v1.2.1
+	github.com/Masterminds/semver/v3 v3.4.0
 	github.com/chromedp/cdproto v0.162.11
 	github.com/chromedp/chromedp v0.24.9
 	github.com/cockroachdb/datadriven v1.0.3

@@ -38,6 +38,24 @@ func FindRuntimeDir() (string, error) {
 		strings.Join(candidates, " or "), runtimeRemedy(exe))
 }
 
+// FindProgram returns the path of a bundled program, for a command that needs no root and changes nothing. If the
+// executable carries the runtime, only that program is unpacked, into the caller's temporary directory.
+func FindProgram(name, tempDir string) (string, error) {
+	if os.Getenv("HOLDFAST_RUNTIME_DIR") == "" {
+		if carried, err := payload.Open("/proc/self/exe"); err == nil {
+			defer carried.Close() //nolint:errcheck // it was only read
+			return carried.UnpackFile(name, tempDir)
+		}
+	}
+	dir, err := FindRuntimeDir()
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, name)
+	_, err = os.Stat(path)
+	return path, err
+}
+
 // RuntimeRemedy returns the remedy for a bundled runtime that is missing or incomplete.
 func RuntimeRemedy() shellword.Remedy {
 	exe, _ := os.Executable() // An unknown path gets the remedy of an installed binary.

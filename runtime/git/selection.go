@@ -24,7 +24,8 @@ const (
 )
 
 // A selection is the part of a commit that a node reads: its paths, the targets of their symlinks, the bases
-// of their kustomizations, and the files of their HelmCharts. Only that part counts towards the limits.
+// of their kustomizations, the files of their HelmCharts, and the dependencies of their charts. Only that part
+// counts towards the limits.
 type selection struct {
 	objects  storer.EncodedObjectStorer
 	maxBytes int64
@@ -124,6 +125,8 @@ func (s *selection) expand(name string) error {
 		return s.follow(path.Dir(name), entry.Name, 0)
 	case slices.Contains([]string{"kustomization.yaml", "kustomization.yml", "Kustomization"}, entry.Name):
 		return s.expandKustomization(name)
+	case entry.Name == "Chart.yaml", entry.Name == "requirements.yaml":
+		return s.expandChart(name)
 	case slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(path.Ext(name))):
 		return s.expandManifest(name)
 	default:
@@ -209,6 +212,25 @@ func (s *selection) expandManifest(name string) error {
 		}
 	}
 	return nil
+}
+
+// expandChart selects the directories that a chart's file names as its dependencies.
+func (s *selection) expandChart(name string) error {
+	text, err := s.read(s.entries[name])
+	if err != nil {
+		return err
+	}
+	var chart struct{ Dependencies []struct{ Repository string } }
+	_ = yaml.Unmarshal(text, &chart) // the node reports the error
+
+	for _, dependency := range chart.Dependencies {
+		if target, isLocal := strings.CutPrefix(dependency.Repository, "file://"); isLocal {
+			if err := s.follow(path.Dir(name), path.Clean(target), 0); err != nil {
+				return err
+			}
+		}
+	}
+	return s.expandManifest(name) // outside a chart, the name means nothing
 }
 
 // add selects an entry. Each path counts, because any number of paths can share one object.

@@ -31,7 +31,9 @@ var limitConstants = map[string]string{
 	"files and directories that a git server sends for a commit": "runtime/git maxObjects",
 	"size of a chart repository's index":                         "internal/apps/helmchart/chartindex maxIndexBytes",
 	"size of a HelmChart's directory and values files":           "internal/kube/manifest MaxFileSize",
-	"size of an unpacked chart":                                  "internal/apps/helmchart maxUnpacked",
+	"size of an unpacked chart":                                  "internal/kube/chartfiles maxUnpacked",
+	"entries of a values file":                                   "internal/kube/chartfiles maxValues",
+	"size of a compressed Helm revision":                         "internal/apps/helmchart maxRecordSize",
 	"size of an unpacked Helm revision":                          "internal/kube/helmrecord maxSize",
 	"name of a HelmChart":                                        "internal/apps/helmchart maxReleaseName",
 

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"os"
@@ -88,14 +89,27 @@ func testChartDirectory(t *testing.T, n *node) {
 
 	writeTree(t, dir, map[string]string{
 		"charts/common/Chart.yaml":          "{apiVersion: v2, name: common, version: 1.0.0, type: library}",
-		"charts/common/templates/_text.tpl": `{{ define "text" }}shared{{ end }}`,
+		"charts/common/templates/_text.tpl": `{{ define "text" }}common{{ end }}`,
 		"charts/site/Chart.yaml":            `{apiVersion: v2, name: site, version: 1.0.0, dependencies: [{name: common, version: 1.0.0, repository: "file://../common"}]}`,
 		template:                            strings.Replace(textTemplate, "quote .Values.text", `include "text" .`, 1),
 	})
-	n.awaitChartProblem("does not have its dependencies: common", "holdfast helm dependency update")
+	awaitChartText(n, "site", "common", "Good")
+
+	// An edit of a dependency takes effect, even after Helm has copied the dependency into the chart.
 	n.env = append(n.env, "HELM_CACHE_HOME="+t.TempDir(), "HELM_CONFIG_HOME="+t.TempDir())
 	n.holdfast("helm", "dependency", "update", dir+"/charts/site")
+	n.write("charts/common/templates/_text.tpl", `{{ define "text" }}shared{{ end }}`)
 	awaitChartText(n, "site", "shared", "Good")
+
+	// The node and check reject the same chart, with the same message.
+	noise := make([]byte, 800<<10)
+	rand.Read(noise)
+	writeFile(t, dir+"/charts/site/screenshot.png", string(noise))
+	n.awaitState("site", "Held", "are the file screenshot.png")
+	n.wantOutput(n.exits(1, "check", dir), "are the file screenshot.png", ".helmignore")
+	n.write("charts/site/.helmignore", "*.png\n")
+	awaitChartText(n, "site", "shared", "Good")
+	n.holdfast("check", dir)
 
 	testkit.Must(t, os.Symlink(t.TempDir(), dir+"/charts/site/files"))
 	n.awaitChartProblem("charts/site/files: it leads out of the manifest directory")
@@ -163,6 +177,14 @@ func testChartRange(t *testing.T, n *node, served string) {
 	n.wantOutput(n.holdfast("update"), "Skipping the newest chart text")
 	n.holdfast("update", "range")
 	awaitChartText(n, "range", "c1.0.2", "Good")
+
+	// No version is the range of all versions.
+	n.write("range.yaml", helmChartFile("range", `repo: "http://127.0.0.1:5000", chart: text, set: {text: d}`))
+	awaitChartText(n, "range", "d1.1.0", "Good")
+	n.wantOutput(n.holdfast("update", "range"), "No tag has moved")
+	publish("2.0.0")
+	n.holdfast("update", "range")
+	awaitChartText(n, "range", "d2.0.0", "Good")
 }
 
 func testRemoteSchema(t *testing.T, n *node) {

@@ -375,8 +375,12 @@ func TestCharts(t *testing.T) {
 		return configMap("a") + "---\n{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: app}, spec: {" + spec + "}}\n"
 	}
 	good := s.Commit("good", files{
-		"node/app.yaml":         chart("chart: ../charts/app, valuesFiles: [../values/app.yaml]"),
-		"charts/app/Chart.yaml": "name: app\n", "charts/app/templates/a.yaml": "{{ .Values }}\n", "values/app.yaml": "b: c\n",
+		"node/app.yaml":               chart("chart: ../charts/app, valuesFiles: [../values/app.yaml]"),
+		"charts/app/Chart.yaml":       "name: app\ndependencies: [{name: base, repository: 'file://../../lib/base'}]\n",
+		"charts/app/templates/a.yaml": "{{ .Values }}\n", "values/app.yaml": "b: c\n",
+		"lib/base/Chart.yaml":        "name: base\nversion: 1.0.0\n",
+		"lib/base/requirements.yaml": "dependencies: [{name: common, repository: 'file://../common'}]\n",
+		"lib/common/Chart.yaml":      "name: common\nversion: 1.0.0\n",
 	})
 	f := follow(t, settings)
 	f.accepts(good, "a", "app")

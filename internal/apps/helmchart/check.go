@@ -1,9 +1,6 @@
 package helmchart
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -18,18 +15,16 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/helmerror"
+	"github.com/holdfast-dev/holdfast/internal/kube/chartfiles"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 )
 
 const (
-	maxReleaseName = 53        // Helm's limit
-	maxUnpacked    = 100 << 20 // bytes of a chart, which Helm loads into memory
+	maxReleaseName = 53 // Helm's limit
 	tooLargeHint   = "list its large files in .helmignore, and package it again"
 )
-
-var errTooLarge = fmt.Errorf("the chart is larger than %d MiB unpacked", maxUnpacked>>20)
 
 // Check returns the problems of a HelmChart or HelmChartConfig, and none for another document.
 func Check(d manifest.Document) []manifest.Problem {
@@ -110,7 +105,7 @@ func (c *checker) checkSourceFields(s *chartSpec) {
 		const hint = "write the output of `base64 -w0 CHART.tgz`"
 		if data, err := s.archive(); err != nil {
 			c.report("spec.chartContent", "not base64", hint)
-		} else if _, err := readChartFile(data); errors.Is(err, errTooLarge) {
+		} else if _, err := readChartFile(data); errors.Is(err, chartfiles.ErrTooLarge) {
 			c.report("spec.chartContent", err.Error(), tooLargeHint)
 		} else if err != nil {
 			c.report("spec.chartContent", err.Error(), hint)
@@ -159,10 +154,10 @@ func (c *checker) url(field, text string) {
 // readChartFile checks that data is a whole archive of a chart, and returns the Chart.yaml of its top directory.
 func readChartFile(data []byte) (text []byte, err error) {
 	found := false
-	err = ReadArchive(data, func(name string, content io.Reader) {
-		found = found || path.Base(name) == manifestdir.ChartFile
-		if isTop, _ := path.Match("*/"+manifestdir.ChartFile, name); isTop && text == nil {
-			text, _ = io.ReadAll(content) // ReadArchive returns the error
+	err = chartfiles.Read(data, func(name string, content io.Reader) {
+		found = found || path.Base(name) == chartfiles.ChartFile
+		if isTop, _ := path.Match("*/"+chartfiles.ChartFile, name); isTop && text == nil {
+			text, _ = io.ReadAll(content) // Read returns the error
 		}
 	})
 	if err == nil && !found {
@@ -171,31 +166,10 @@ func readChartFile(data []byte) (text []byte, err error) {
 	return text, err
 }
 
-// ReadArchive calls visit for each entry in the archive of a chart.
-func ReadArchive(data []byte, visit func(name string, content io.Reader)) error {
-	unpacked, err := gzip.NewReader(bytes.NewReader(data))
-	if err != nil {
-		return errors.New("not a gzip archive")
-	}
-
-	limited := &io.LimitedReader{R: unpacked, N: maxUnpacked + 1}
-	files := tar.NewReader(limited)
-	for {
-		header, err := files.Next()
-		switch {
-		case limited.N == 0, err == nil && header.Size > maxUnpacked: // a sparse file is larger than its part of the archive
-			return errTooLarge
-		case errors.Is(err, io.EOF):
-			return nil
-		case err != nil:
-			return fmt.Errorf("the archive is damaged: %w", err)
-		}
-		visit(header.Name, files)
-	}
-}
-
 func (c *checker) checkValuesFields(s *configSpec) {
-	if err := checkValues([]byte(s.ValuesContent)); err != nil {
+	if err := checkValues([]byte(s.ValuesContent)); errors.Is(err, chartfiles.ErrTooManyValues) {
+		c.report("spec.valuesContent", err.Error(), chartfiles.TooManyValuesHint)
+	} else if err != nil {
 		c.report("spec.valuesContent", err.Error(), "write the content of a values.yaml; lines are counted from its first")
 	}
 	for i, secret := range s.ValuesSecrets {
@@ -207,8 +181,11 @@ func (c *checker) checkValuesFields(s *configSpec) {
 	c.oneOf("spec.serverSide", s.ServerSide, "true", "false", "auto")
 }
 
-// checkValues checks the syntax of a values file. The error quotes no value.
+// checkValues checks the size and syntax of a values file. The error quotes no value.
 func checkValues(text []byte) error {
+	if err := chartfiles.CheckValueCount(text); err != nil {
+		return err
+	}
 	documents, err := helmerror.Documents(text)
 	if err != nil {
 		return errors.New(`only a comment may follow "---"`)

@@ -70,6 +70,7 @@ func TestCheck(t *testing.T) {
 		"a static chart of k3s":              {"  chart: https://%{KUBERNETES_API}%/static/charts/a.tgz\n", "a.yaml:5: spec.chart: the API server serves no static charts"},
 		"invalid values":                     {oci + "  valuesContent: |\n    a: b\n    \tc: secret\n", "a.yaml:6: spec.valuesContent: not valid YAML: line 2"},
 		"values that are a list":             {oci + "  valuesContent: '[secret]'\n", "a.yaml:6: spec.valuesContent: not a mapping"},
+		"too many values":                    {oci + "  valuesContent: 'a: [" + strings.Repeat("1,", 100_000) + "]'\n", "a.yaml:6: spec.valuesContent: it has more than 100000 entries; move bulk data"},
 		"several documents":                  {oci + `  valuesContent: "---\na: b\n---\n--- # c\nd: e"`, ""},
 		"an invalid second document":         {oci + `  valuesContent: "a: b\n---\nc: *secret"`, "a.yaml:6: spec.valuesContent: document 2: not valid YAML"},
 		"a value after a separator":          {oci + `  valuesContent: "a: b\n--- secret"`, "a.yaml:6: spec.valuesContent: only a comment may follow"},

@@ -37,6 +37,7 @@
 //
 //	spec.go, check.go        the documents
 //	goal.go, render.go       what the caller sets and reads; the objects of a version that is not applied
+//	offline.go               the rendering of "holdfast check"; recordsize.go: the limit of a revision
 //	ranges.go                ranges of versions, and their pins
 //	revision.go, release.go  the record in the API, and the objects that it lists
 //	untrusted.go, managed.go revisions that the node does not read; releases that it manages

@@ -20,6 +20,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/chartfiles"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/remote"
 )
@@ -78,8 +79,8 @@ func (o *operation) pullVersion(ctx context.Context, version string) (data []byt
 	if _, namesField := errors.AsType[*fieldError](err); namesField || err == nil {
 		return data, err
 	}
-	if errors.Is(err, errTooLarge) {
-		return nil, &fieldError{field: "spec.chart", message: errTooLarge.Error(), hint: tooLargeHint}
+	if errors.Is(err, chartfiles.ErrTooLarge) {
+		return nil, &fieldError{field: "spec.chart", message: chartfiles.ErrTooLarge.Error(), hint: tooLargeHint}
 	}
 	return nil, &fieldError{field: "spec.chart", message: "cannot download the chart: " + err.Error(), hint: "check its name, version and credentials; retrying"}
 }

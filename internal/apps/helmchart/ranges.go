@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,8 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A HelmChart with a range of versions gets the newest at its first download. "holdfast update" pins a later one, by
-// appending it to the release's digest: DIGEST@1.0.1. The pin thereby reaches each revision, goal and rollback.
+// A HelmChart with a range of versions, or with no version, gets the newest at its first download. "holdfast update"
+// pins a later one, by appending it to the release's digest: DIGEST@1.0.1. The pin thereby reaches each revision, goal
+// and rollback.
 
 // exactVersion matches a version that is not a range.
 var exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]*)?$`)
@@ -52,8 +54,10 @@ func KeepPins(to Version, earlier ...Version) map[string]string {
 	return digests
 }
 
+// hasRange reports whether the chart's server chooses the version. No version is the range of all versions.
 func (s *chartSpec) hasRange() bool {
-	return s.Version != "" && !exactVersion.MatchString(s.Version) && s.ChartContent == "" && !s.isArchiveURL()
+	hasTagOrDigest := isOCI(s.reference()) && strings.ContainsAny(path.Base(s.Chart), ":@")
+	return !exactVersion.MatchString(s.Version) && s.ChartContent == "" && !s.isArchiveURL() && !hasTagOrDigest
 }
 
 // pinned returns a copy with the version that a digest pins, if it pins one.
@@ -81,7 +85,7 @@ func (c *Controller) Moves(ctx context.Context, v Version) ([]Move, *manifest.Pr
 		installed, _, err := op.stored(ctx, v.Digests[release.String()])
 		var newest chartMetadata
 		if err == nil {
-			newest, err = op.newest(ctx)
+			newest, err = op.newest(ctx, installed.Chart.Metadata.Version)
 		}
 		if err != nil {
 			return nil, new(problemOf(ch.doc, err))
@@ -93,15 +97,17 @@ func (c *Controller) Moves(ctx context.Context, v Version) ([]Move, *manifest.Pr
 	return moves, nil
 }
 
-// newest downloads the newest chart in the range, and returns its Chart.yaml.
-func (o *operation) newest(ctx context.Context) (metadata chartMetadata, _ error) {
+// newest downloads the newest chart in the range, and returns its Chart.yaml. Unless its version is the installed
+// one, that version must be usable as a pin.
+func (o *operation) newest(ctx context.Context, installed string) (metadata chartMetadata, _ error) {
 	err := o.inWorkspace(ctx, func() error {
 		archive, err := o.pullVersion(ctx, o.chart.spec.Version)
 		if err != nil {
 			return err
 		}
 		text, _ := readChartFile(archive) // the download has been checked
-		if yaml.Unmarshal(text, &metadata) != nil || !exactVersion.MatchString(metadata.Version) {
+		err = yaml.Unmarshal(text, &metadata)
+		if err != nil || metadata.Version != installed && !exactVersion.MatchString(metadata.Version) {
 			return fmt.Errorf("the newest chart in the range has the invalid version %q", metadata.Version)
 		}
 		return nil

@@ -7,11 +7,27 @@ import (
 
 func TestHasRange(t *testing.T) {
 	for version, want := range map[string]bool{
-		"": false, "1.2.3": false, "v1.2.3": false, "1.2.3-rc.1+a": false,
+		"": true, "1.2.3": false, "v1.2.3": false, "1.2.3-rc.1+a": false,
 		"1.2.x": true, "1.2": true, "~1.2.3": true, ">=1.0.0 <2.0.0": true, "1.0.0 - 2.0.0": true, "*": true,
 	} {
 		if got := (&chartSpec{Chart: "oci://registry.example/shop", Version: version}).hasRange(); got != want {
 			t.Errorf("%q: got %t, want %t", version, got, want)
+		}
+	}
+
+	for _, test := range []struct {
+		spec chartSpec
+		want bool
+	}{
+		{chartSpec{Chart: "shop", Repo: "https://charts.example:8443"}, true},
+		{chartSpec{Chart: "oci://registry.example:5000/shop"}, true},
+		{chartSpec{Chart: "oci://registry.example/shop:1.2.3"}, false},
+		{chartSpec{Chart: "shop@sha256:0123", Repo: "oci://registry.example"}, false},
+		{chartSpec{Chart: "https://charts.example/shop.tgz"}, false},
+		{chartSpec{Chart: "./shop", ChartContent: "H4sI"}, false},
+	} {
+		if got := test.spec.hasRange(); got != test.want {
+			t.Errorf("%s without a version: got %t, want %t", test.spec.Chart, got, test.want)
 		}
 	}
 }

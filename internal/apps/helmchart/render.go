@@ -206,10 +206,16 @@ func (o *operation) renderStep(ctx context.Context) (content, error) {
 
 // render returns the revision that an installation or an upgrade would create.
 func (o *operation) render(ctx context.Context, args []string) (content, error) {
+	return o.revisionFrom(ctx, o.changeRelease, slices.Concat(args, []string{"--dry-run=server"}))
+}
+
+// revisionFrom passes the arguments of a dry run to helm, and returns the revision that the command prints. It fails
+// if Helm could not store that revision.
+func (w *workspace) revisionFrom(ctx context.Context, helm func(context.Context, ...string) error, args []string) (content, error) {
 	var out bytes.Buffer
-	o.stdout = &out
-	defer func() { o.stdout = nil }()
-	if err := o.changeRelease(ctx, slices.Concat(args, []string{"--dry-run=server", "--output=json"})...); err != nil {
+	w.stdout = &out
+	defer func() { w.stdout = nil }()
+	if err := helm(ctx, slices.Concat(args, []string{"--output=json"})...); err != nil {
 		return content{}, err
 	}
 
@@ -217,5 +223,5 @@ func (o *operation) render(ctx context.Context, args []string) (content, error) 
 	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
 		return content{}, fmt.Errorf("decode Helm's dry run: %w", err)
 	}
-	return c, nil
+	return c, checkRecordSize(out.Bytes())
 }

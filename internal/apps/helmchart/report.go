@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
+	"github.com/holdfast-dev/holdfast/internal/kube/chartfiles"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
@@ -92,7 +93,7 @@ func problemOf(doc manifest.Document, err error) manifest.Problem {
 	}
 	if _, missing, ok := strings.Cut(err.Error(), "missing in charts/ directory: "); ok {
 		return doc.Problem(manifest.ReasonHelm, "spec.chart", "the chart's charts/ does not have its dependencies: "+missing,
-			"vendor them: run `holdfast helm dependency update` in the chart's directory, and keep charts/ with the chart")
+			chartfiles.VendorHint)
 	}
 	return doc.Problem(manifest.ReasonHelm, "", err.Error(), retryHint(applier.IsTransient(err.Error())))
 }

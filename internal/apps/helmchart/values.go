@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/holdfast-dev/holdfast/internal/apps/rollout"
@@ -46,12 +47,22 @@ func NeedsUpgrade(before, after manifest.Document) bool {
 	return !reflect.DeepEqual(newChart(before).identity(), newChart(after).identity())
 }
 
-// loadValues collects the values of a chart from its documents and Secrets.
+// loadValues returns the values of the operation's chart, with the pin of its goal.
 func (o *operation) loadValues(ctx context.Context) (values, error) {
-	ch := o.chart
+	v, err := o.chart.loadValues(func(name string) (*corev1.Secret, error) { return o.secret(ctx, name) })
+	_, pin := SplitPin(o.goal.Digest)
+	v.digest = WithPin(v.digest, pin)
+	return v, err
+}
+
+// A secretGetter returns a Secret in the namespace of a HelmChart.
+type secretGetter func(name string) (*corev1.Secret, error)
+
+// loadValues collects the values of a chart from its documents and Secrets.
+func (c *chart) loadValues(getSecret secretGetter) (values, error) {
 	var v values
-	identity := ch.identity()
-	for _, spec := range []configSpec{ch.spec.configSpec, ch.config} {
+	identity := c.identity()
+	for _, spec := range []configSpec{c.spec.configSpec, c.config} {
 		structured, err := json.Marshal(spec.Values)
 		if err != nil {
 			return values{}, err
@@ -61,7 +72,7 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 			if len(ref.Keys) == 0 {
 				continue
 			}
-			data, files, err := o.loadValuesSecret(ctx, ch.namespace(), ref)
+			data, files, err := loadValuesSecret(getSecret, c.namespace(), ref)
 			if err != nil {
 				return values{}, err
 			}
@@ -74,17 +85,16 @@ func (o *operation) loadValues(ctx context.Context) (values, error) {
 		}
 	}
 
-	digest, err := digestOf(identity...)
-	_, pin := SplitPin(o.goal.Digest)
-	v.digest = WithPin(digest, pin)
+	var err error
+	v.digest, err = digestOf(identity...)
 	return v, err
 }
 
 // loadValuesSecret returns the content of a Secret, and the values of its listed keys. As in k3s, IgnoreUpdates also
 // makes the Secret and its keys optional.
-func (o *operation) loadValuesSecret(ctx context.Context, namespace string, ref valuesSecret) (map[string][]byte, [][]byte, error) {
+func loadValuesSecret(getSecret secretGetter, namespace string, ref valuesSecret) (map[string][]byte, [][]byte, error) {
 	const field = "spec.valuesSecrets"
-	secret, err := o.secret(ctx, ref.Name)
+	secret, err := getSecret(ref.Name)
 	if apierrors.IsNotFound(err) && ref.IgnoreUpdates {
 		return nil, nil, nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/apps/applier"
 	"github.com/holdfast-dev/holdfast/internal/apps/helmchart"
+	"github.com/holdfast-dev/holdfast/internal/kube/chartfiles"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 )
@@ -49,9 +50,9 @@ func abbreviateChart(doc map[string]any) {
 		return
 	}
 	files := map[string]any{}
-	err = helmchart.ReadArchive(archive, func(name string, content io.Reader) {
+	err = chartfiles.Read(archive, func(name string, content io.Reader) {
 		_, name, _ = strings.Cut(name, "/")
-		data, _ := io.ReadAll(content) // ReadArchive returns the error
+		data, _ := io.ReadAll(content) // Read returns the error
 		files[name] = fmt.Sprintf("(file %.4x)", sha256.Sum256(data))
 	})
 	if err == nil {

@@ -40,8 +40,11 @@ It also lists the applications that the files form. Repeated findings are counte
 Files are read as in a manifest directory, and those that are skipped are listed.
 "-" is standard input. A custom resource is validated against its
 CustomResourceDefinition, which must be in the input. If a chart or kubectl
-installs it, use --crds-from-node or --skip-unknown-kinds. A HelmChart is checked
-without downloading or rendering its chart.
+installs it, use --crds-from-node or --skip-unknown-kinds.
+
+A HelmChart's chart is rendered with the bundled Helm if it is in a directory or
+in chartContent. No chart is downloaded. A failure is only a warning if the node
+may have what is missing, such as a Secret with values.
 
 If you name a node's configuration file, check validates it as the node does at
 startup. That includes the files that it refers to and the URLs of its

@@ -23,7 +23,8 @@ func newUpdate(g *global) *cobra.Command {
 the image and applies a new revision, which is checked and rolled back like any
 other. The tags themselves stay as they are written. The image of a CronJob is
 pulled for its next run, and is not rolled back. A HelmChart whose version is a
-range, such as 1.2.x, gets the newest chart in that range.
+range, such as 1.2.x, gets the newest chart in that range. One without a version
+gets the newest chart of all.
 
 Without a name, it updates every application that is neither stopped nor paused,
 and skips the images that were rolled back. If one application fails, the others

@@ -10,6 +10,8 @@ const (
 	FieldContested Code = "FieldContested"
 	// GitInProgress means that git is in the middle of a checkout, rebase or merge in the manifest directory, so nothing is pruned.
 	GitInProgress Code = "GitInProgress"
+	// HelmChartNotRendered means that "holdfast check" cannot tell whether a local chart renders, because that depends on the node, or because Helm cannot run.
+	HelmChartNotRendered Code = "HelmChartNotRendered"
 	// HelmObjectMissing means that an object of a Helm release does not exist, and the node cannot or may not create it again.
 	HelmObjectMissing Code = "HelmObjectMissing"
 	// HelmReleaseBusy means that the release of a HelmChart waits for another release, or for a Helm command that the node did not start.

@@ -48,6 +48,7 @@ var knownCodes = []Code{
 	FlagOmitted,
 	GitInProgress,
 	GracefulShutdownUnavailable,
+	HelmChartNotRendered,
 	HelmObjectMissing,
 	HelmReleaseBusy,
 	HelmReleaseFailed,

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -134,6 +135,16 @@ func (p Payload) UnpackIf(dir string, approve func(unpacked string) error) error
 	err = p.replace(parent, dir, stage, approve)
 	// After a success the stage has the old files, and after a failure it has incomplete new files.
 	return errors.Join(err, filetree.Remove(stage))
+}
+
+// UnpackFile writes one file of the payload into dir, and returns its path.
+func (p Payload) UnpackFile(name, dir string) (string, error) {
+	i := slices.IndexFunc(p.File, func(file *zip.File) bool { return file.Name == name })
+	if i < 0 {
+		return "", fmt.Errorf("the executable does not carry %s", name)
+	}
+	path := filepath.Join(dir, name)
+	return path, extract(p.File[i], path, "")
 }
 
 // replace writes the payload's files to stage, and exchanges stage with dir. parent is the open

@@ -101,3 +101,17 @@ func TestPlainExecutable(t *testing.T) {
 		t.Errorf("got %v, want ErrNone", err)
 	}
 }
+
+func TestUnpackFile(t *testing.T) {
+	p, dir := executable(t, map[string]string{"a": "one", "b": "two"}, nil), t.TempDir()
+	path, err := p.UnpackFile("b", dir)
+	if content, _ := os.ReadFile(path); err != nil || string(content) != "two" {
+		t.Errorf("got %q, %v", content, err)
+	}
+	if _, err := p.UnpackFile("c", dir); err == nil {
+		t.Error("got no error for a missing file")
+	}
+	if entries, _ := os.ReadDir(dir); len(entries) != 1 {
+		t.Errorf("got %v, want only b", entries)
+	}
+}

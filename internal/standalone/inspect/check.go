@@ -47,7 +47,7 @@ type CheckConfig struct {
 }
 
 // Check validates manifests and configuration files as a node would, without needing one. It returns
-// an error only if a path cannot be read.
+// an error only if a path cannot be read, or ctx is done.
 func Check(ctx context.Context, cfg CheckConfig) (control.Check, error) {
 	var manifests, configurations []string
 	for _, path := range cfg.Paths {
@@ -58,7 +58,7 @@ func Check(ctx context.Context, cfg CheckConfig) (control.Check, error) {
 		}
 	}
 	cfg.Paths = manifests
-	result, err := checkManifests(cfg)
+	result, err := checkManifests(ctx, cfg)
 	if err != nil {
 		return control.Check{}, err
 	}
@@ -74,7 +74,7 @@ func Check(ctx context.Context, cfg CheckConfig) (control.Check, error) {
 	return result, nil
 }
 
-func checkManifests(cfg CheckConfig) (control.Check, error) {
+func checkManifests(ctx context.Context, cfg CheckConfig) (control.Check, error) {
 	complete, err := nodeconfig.Config{NodeName: cfg.NodeName}.Complete()
 	if err != nil {
 		return control.Check{}, err
@@ -95,6 +95,11 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	invalid, skipped := checkApplicable(set.Documents, cfg.CRDs, cfg.SkipUnknownKinds)
+	unrenderable, chartWarnings, err := helmchart.RenderOffline(ctx, set.Documents, parser)
+	if err != nil {
+		return control.Check{}, err
+	}
+	maps.Copy(invalid, unrenderable)
 	active, _ := manifestdir.Saved(cfg.ManifestState, parser) // Only root can read the state, if there is any.
 	paths := cfg.Paths
 	if cfg.Whole {
@@ -106,7 +111,7 @@ func checkManifests(cfg CheckConfig) (control.Check, error) {
 		Skipped:   skipped,
 		Files:     files,
 		Problems:  ManifestProblems(mergeProblems(set.Problems, invalid)),
-		Warnings:  slices.Concat(pitfalls.Ineffective(set.Documents), pitfalls.Find(set.Documents), nameWarnings),
+		Warnings:  slices.Concat(chartWarnings, pitfalls.Ineffective(set.Documents), pitfalls.Find(set.Documents), nameWarnings),
 		Ignored:   ignoredFiles(set.Ignored),
 
 		Applications: describeGroups(apps),

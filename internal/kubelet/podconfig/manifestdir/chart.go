@@ -2,6 +2,7 @@ package manifestdir
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -13,8 +14,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/chartfiles"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
+	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
@@ -22,13 +25,9 @@ import (
 // and valuesContent. An edit of a template is therefore an edit of the HelmChart, and no later stage reads a path.
 
 // ChartFile marks a directory as a chart, whose files are not manifests.
-const ChartFile = "Chart.yaml"
+const ChartFile = chartfiles.ChartFile
 
-const (
-	chartKind = "HelmChart"
-	// defaultHelmIgnore has Helm's own pattern, and those of the files that git and editors leave in a chart.
-	defaultHelmIgnore = "templates/.*\n.git\n.*.sw?\n.#*\n*~\n"
-)
+const chartKind = "HelmChart"
 
 // IsChartPath reports whether the field spec.chart of a HelmChart is a path.
 func IsChartPath(chart string) bool {
@@ -103,7 +102,8 @@ func (w *walk) embedCharts() {
 type embedding struct {
 	written manifest.Document
 	inputs  []chartInput
-	size    int64 // of the inputs, in bytes
+	size    int64     // of the inputs, in bytes
+	chart   *chartDir // nil if the HelmChart has only values files
 	result  file
 }
 
@@ -113,7 +113,7 @@ type chartInput struct {
 	from    string // the file that has the field, relative to the manifest directory
 	name    string // relative to the manifest directory
 	path    string // absolute
-	inChart string // relative to the chart's directory; empty for a values file
+	inChart string // relative to the directory of the chart or dependency; empty for a values file
 	isDir   bool
 	version fingerprint
 }
@@ -147,8 +147,26 @@ func (w *walk) embed(d manifest.Document, cached *embedding) file {
 	if failed, ok := errors.AsType[inputError](err); ok {
 		field = failed.field
 	}
-	const hint = "correct the file, or its path, which is relative to the HelmChart's file; keeping the last valid version"
-	return file{problems: []manifest.Problem{d.Problem(manifest.ReasonInvalid, field, err.Error(), hint)}}
+	return file{problems: []manifest.Problem{d.Problem(manifest.ReasonInvalid, field, err.Error(), inputHint(err)+"; keeping the last valid version")}}
+}
+
+var errInputsTooLarge = fmt.Errorf("with it, the HelmChart's files are larger than %d MiB", manifest.MaxFileSize>>20)
+
+func inputHint(err error) shellword.Remedy {
+	failed, _ := errors.AsType[inputError](err)
+	dependency, isDependency := errors.AsType[*chartfiles.DependencyError](err)
+	switch {
+	case errors.Is(err, errInputsTooLarge) && failed.inChart != "":
+		return chartfiles.IgnoreHint
+	case errors.Is(err, errInputsTooLarge), errors.Is(err, chartfiles.ErrTooManyValues):
+		return chartfiles.TooManyValuesHint
+	case isDependency && dependency.IsRemote:
+		return chartfiles.VendorHint
+	case isDependency:
+		return "correct the dependency's name, version or path, which is relative to its Chart.yaml"
+	default:
+		return "correct the file, or its path, which is relative to the HelmChart's file"
+	}
 }
 
 // An inputError is the reason why an input cannot be embedded.
@@ -159,13 +177,15 @@ type inputError struct {
 
 func (e inputError) Error() string {
 	cause := e.cause
-	if inner, ok := errors.AsType[*fs.PathError](cause); ok {
+	if inner, ok := cause.(*fs.PathError); ok { //nolint:errorlint // a wrapped one is about another file
 		cause = inner.Err
 	}
 	return fmt.Sprintf("%s: %v", e.name, cause)
 }
 
-// listInputs finds the inputs of a HelmChart, and reads only its .helmignore.
+func (e inputError) Unwrap() error { return e.cause }
+
+// listInputs finds the inputs of a HelmChart, and reads only the files that decide which those are.
 func (w *walk) listInputs(e *embedding) error {
 	chart, values := pathsOf(e.written)
 	for i, path := range values {
@@ -182,20 +202,9 @@ func (w *walk) listInputs(e *embedding) error {
 	if _, err := w.statInput(top.child(ChartFile)); err != nil {
 		return err
 	}
-	ignoreFile := top.child(".helmignore")
-	patterns, _ := parseIgnoreFile(".", []byte(defaultHelmIgnore)) // it is valid
-	if _, err := w.statInput(ignoreFile); err == nil {
-		text, err := w.fsys.ReadRegular(ignoreFile.path)
-		if err != nil {
-			return inputError{ignoreFile, err}
-		}
-		own, err := parseIgnoreFile(".", text)
-		if err != nil {
-			return inputError{ignoreFile, err}
-		}
-		patterns = append(patterns, own...)
-	}
-	return w.addInput(e, top, patterns)
+	var err error
+	e.chart, err = w.addChart(e, top, nil)
+	return err
 }
 
 // inputAt returns the input for a path in a field. The path begins at the file that has the field, which for a
@@ -254,11 +263,12 @@ func (w *walk) addInput(e *embedding, in chartInput, patterns []pattern) error {
 	in.isDir = info.IsDir() && in.inChart != ""
 	in.version = fingerprintOf(info)
 	e.inputs = append(e.inputs, in)
-	e.size += max(info.Size(), tarBlock)
+	e.size += max(info.Size(), chartfiles.HeaderSize)
 	w.inputs[in.name] = true
 	switch {
 	case e.size > manifest.MaxFileSize:
-		return inputError{in, fmt.Errorf("with it, the HelmChart's files are larger than %d MiB", manifest.MaxFileSize>>20)}
+		largest := slices.MaxFunc(e.inputs, func(a, b chartInput) int { return cmp.Compare(a.version.size, b.version.size) })
+		return inputError{largest, errInputsTooLarge}
 	case strings.Count(in.inChart, "/") >= maxDepth:
 		return inputError{in, errTooDeep}
 	case !in.isDir:
@@ -290,18 +300,13 @@ func (w *walk) addInput(e *embedding, in chartInput, patterns []pattern) error {
 // in their order, so the values files come first.
 func (w *walk) readInputs(e *embedding) (file, error) {
 	var values strings.Builder
-	var files []archiveFile
 	for _, in := range e.inputs {
-		if in.isDir {
+		if in.inChart != "" {
 			continue
 		}
 		data, err := w.fsys.ReadRegular(in.path)
 		if err != nil {
 			return file{}, inputError{in, err}
-		}
-		if in.inChart != "" {
-			files = append(files, archiveFile{in.inChart, data})
-			continue
 		}
 		text, err := decodeValues(data)
 		if err != nil {
@@ -316,8 +321,8 @@ func (w *walk) readInputs(e *embedding) (file, error) {
 	if values.Len() > 0 {
 		spec["valuesContent"] = values.String() + specField(obj, "valuesContent")
 	}
-	if len(files) > 0 {
-		archive, err := archiveOf(files)
+	if e.chart != nil {
+		archive, err := w.archiveOf(e.chart)
 		if err != nil {
 			return file{}, err
 		}
@@ -332,12 +337,15 @@ func (w *walk) readInputs(e *embedding) (file, error) {
 
 // decodeValues returns the text of a values file. The error quotes no value.
 func decodeValues(data []byte) (string, error) {
+	text, _ := textfile.Decode(data) // CheckSyntax reports the error
+	if err := chartfiles.CheckValueCount(text); err != nil {
+		return "", err
+	}
 	if problems := manifest.CheckSyntax("", data); len(problems) > 0 {
 		return "", fmt.Errorf("line %d: %s", problems[0].Line, problems[0].Message)
 	}
-	text, err := textfile.Decode(data)
 	if bytes.Contains(text, []byte(manifest.CiphertextPrefix)) {
 		return "", errors.New("SOPS has encrypted it, and only Secrets are decrypted; use spec.valuesSecrets")
 	}
-	return string(text), err
+	return string(text), nil
 }
