@@ -63,6 +63,10 @@ func (f *Format) Data(w io.Writer, v any) (done bool, err error) {
 	return false, nil
 }
 
+// MaxRows is the number of rows that leaves space on a screen for the rest of a command's output. Beyond it, a command
+// counts the rows that report nothing wrong, unless its format is wide or its job is to list them.
+const MaxRows = 16
+
 // A Grid is a table in kubectl's style: upper-case headers, three spaces between columns.
 type Grid struct {
 	tab *tabwriter.Writer

@@ -124,7 +124,7 @@ func TestPostgresUnderLoad(t *testing.T) {
 	}
 
 	file := filepath.Join(t.TempDir(), "node.tar.zst")
-	out := n.holdfast("backup", "--volumes", file)
+	out := n.holdfast("backup", "--volumes", "-o", "wide", file)
 	t.Log(out)
 	for name, method := range methods {
 		if err := containsAll(out, "default/"+name+": "+method); err != nil {

@@ -45,7 +45,7 @@ func TestApplicationData(t *testing.T) {
 	setNotes("good")
 	n.mustShell("cd " + data + "; mkdir cache; echo x >cache/page; head -c 3M /dev/urandom >photo; ln photo twin")
 
-	n.wantOutput(n.holdfast("backup", "--now"), "Skipped: cache in claim default/vault", "default/vault, "+files+": its pods are frozen")
+	n.wantOutput(n.holdfast("backup", "--now", "-o", "wide"), "Skipped: cache in claim default/vault", "default/vault, "+files+": its pods are frozen")
 	n.wantBackupProblems()
 
 	n.subtest("the application is restored", func(*testing.T) {
@@ -98,7 +98,7 @@ func TestHostDirectories(t *testing.T) {
 	n.holdfast("down")
 	n.holdfast("backup", "--now")
 	n.mustShell("rm -r " + outer)
-	n.wantOutput(n.holdfast("restore", "--latest", "--overwrite"), inner+": restoring its data")
+	n.wantOutput(n.holdfast("restore", "--latest", "--overwrite", "-o", "wide"), inner+": restoring its data")
 	n.mustShell("grep good " + outer + "/note && grep good " + inner + "/note")
 
 	setNotes("survivor")

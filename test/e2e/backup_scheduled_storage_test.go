@@ -50,7 +50,7 @@ func TestScheduledBackupsByFilesystem(t *testing.T) {
 	for _, dir := range data {
 		writeFile(t, filepath.Join(dir, "note"), "second")
 	}
-	n.wantOutput(n.holdfast("backup", "--now"), "default/btrfs: reading a btrfs snapshot", "default/xfs: its pods are frozen")
+	n.wantOutput(n.holdfast("backup", "--now", "-o", "wide"), "default/btrfs: reading a btrfs snapshot", "default/xfs: its pods are frozen")
 
 	// The changed files of the small disk do not fit on it twice, and are set aside on another disk.
 	n.mustShell("head -c 20M /dev/urandom >" + data["ext4"] + "/large")
@@ -59,7 +59,7 @@ func TestScheduledBackupsByFilesystem(t *testing.T) {
 	for name, dir := range data {
 		want[name] = n.fingerprint(dir)
 	}
-	n.wantOutput(n.holdfast("backup", "--now"), "default/ext4: its pods are frozen while", "default/xfs: its pods are frozen until it is read", "backups.appendOnly")
+	n.wantOutput(n.holdfast("backup", "--now", "-o", "wide"), "default/ext4: its pods are frozen while", "default/xfs: its pods are frozen until it is read", "backups.appendOnly")
 	n.wantBackupProblems(health.BackupRetentionFailed)
 
 	n.holdfast("down")

@@ -74,7 +74,7 @@ func TestContainer(t *testing.T) {
 	start("-v", manifests+":/manifests", "--memory", "1500m", "--cpus", "1.5")
 	serves()
 	inside("holdfast status", "Nothing is wrong.")
-	inside("holdfast doctor --strict", "an application container, 1500 MiB, 1.5 CPUs")
+	inside("holdfast doctor --strict -o wide", "an application container, 1500 MiB, 1.5 CPUs")
 	inside("kubectl get nodes -o jsonpath='{..capacity.memory} {..capacity.cpu}'", "1500Mi 1500m")
 	inside("kubectl top pods", "notes")
 	inside("test -f /etc/localtime && TZ=:/etc/localtime date +%Z%z", "UTC+0000")

@@ -210,7 +210,7 @@ func TestFirewalld(t *testing.T) {
 	}
 	stop := f.start(t, n)
 	firewallCmd("--add-port", "4444/tcp")
-	if out, _ := n.try("doctor"); !strings.Contains(out, "adds its bridge to the zone trusted") {
+	if out, _ := n.try("doctor", "-o", "wide"); !strings.Contains(out, "adds its bridge to the zone trusted") {
 		t.Errorf("the doctor does not mention the zone:\n%s", out)
 	}
 	n.up()

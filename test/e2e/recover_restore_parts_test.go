@@ -34,7 +34,7 @@ func TestApplicationsInOneClaim(t *testing.T) {
 	}
 	blogID := func() string { return n.podsOfApp("blog")[0].Status.ContainerStatuses[0].ContainerID }
 	write("saved")
-	n.wantOutput(n.holdfast("backup", "--now"), "Backup complete", file+": its pods are frozen")
+	n.wantOutput(n.holdfast("backup", "--now", "-o", "wide"), "Backup complete", file+": its pods are frozen")
 	write("newer")
 	blog := blogID()
 

@@ -47,7 +47,7 @@ func TestDocker(t *testing.T) {
 	n.await("curl -sS -m 20 127.0.0.1:8000", "hello from")
 	n.await("docker exec node kubectl get nodes -o jsonpath='{..capacity.memory} {..capacity.cpu}'", "1500Mi 1500m")
 	n.await("docker exec node kubectl exec deploy/notes -- /demo cat /sys/fs/cgroup/memory.max", "104857600")
-	n.await("docker exec node holdfast doctor", "application container")
+	n.await("docker exec node holdfast doctor -o wide", "application container")
 	n.await("docker inspect -f '{{.State.Health.Status}}' node | grep -x healthy", "healthy")
 
 	t.Log("stop")

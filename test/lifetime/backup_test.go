@@ -25,13 +25,28 @@ func parseReceipt(out string) receipt {
 	for line := range strings.Lines(out) {
 		if omission, ok := strings.CutPrefix(line, "Skipped: "); ok {
 			subject, _, _ := strings.Cut(omission, ": ")
-			r.skipped = append(r.skipped, subject)
+			r.skipped = append(r.skipped, eachSubject(subject)...)
 		}
 		if strings.HasPrefix(line, "Backup complete: ") {
 			r.file = writtenFile.FindString(line)
 		}
 	}
 	return r
+}
+
+// manyClaims matches a subject such as "the data of 4 claims (a, b, c, d)".
+var manyClaims = regexp.MustCompile(`^(.*) \d+ claims \((.*)\)$`)
+
+// eachSubject returns the subjects that the omissions in one line would have on lines of their own.
+func eachSubject(subject string) (subjects []string) {
+	match := manyClaims.FindStringSubmatch(subject)
+	if match == nil {
+		return []string{subject}
+	}
+	for claim := range strings.SplitSeq(match[2], ", ") {
+		subjects = append(subjects, match[1]+" claim "+claim)
+	}
+	return subjects
 }
 
 // omitsClaim reports whether the backup named all data of the application's claim as omitted.

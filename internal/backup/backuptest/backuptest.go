@@ -87,6 +87,9 @@ type Quiet struct{}
 // Step does nothing.
 func (Quiet) Step(string) {}
 
+// Detail does nothing.
+func (Quiet) Detail(string) {}
+
 // Begin does nothing.
 func (Quiet) Begin(string, int64) {}
 

@@ -140,25 +140,28 @@ func (r *remote) choose(q catalog.Query, progress claimdata.Progress) error {
 	for _, newer := range incomplete {
 		progress.Step("Warning: passing over the backup of " + catalog.FormatTime(newer.Time) + ", because the repository lacks some of its snapshots")
 	}
+	var notes []volumeNote
 	for _, p := range run.Parts {
 		isRestored := len(q.Claims) == 0 || slices.Contains(q.Claims, p.Name)
 		if isRestored {
-			noteLostData(r.catalog, run, p, progress)
+			notes = append(notes, lostDataNotes(r.catalog, run, p)...)
 		}
 	}
+	printNotes(progress, notes)
 	r.run = run
 	return nil
 }
 
-// noteLostData points out an earlier backup of a part, if the operator's data may be only in that backup.
-func noteLostData(content *catalog.Catalog, run catalog.Run, p catalog.Part, progress claimdata.Progress) {
+// lostDataNotes points out an earlier backup of a part, if the operator's data may be only in that backup.
+func lostDataNotes(content *catalog.Catalog, run catalog.Run, p catalog.Part) (notes []volumeNote) {
 	if content.IsEmpty(p.Snapshot) {
-		progress.Step(p.Name + ": it was empty at this backup; --at selects an earlier one")
+		notes = append(notes, volumeNote{p.Name, "it was empty at this backup; --at selects an earlier one"})
 	}
 	if earlier := content.Superseded(run, p); len(earlier) > 0 {
-		progress.Step(fmt.Sprintf("%s: the volume was restored, moved or emptied before this backup; --at %s selects the last backup before that",
-			p.Name, catalog.FormatTime(earlier[0].Time)))
+		text := fmt.Sprintf("the volume was restored, moved or emptied before this backup; --at %s selects the last backup before that", catalog.FormatTime(earlier[0].Time))
+		notes = append(notes, volumeNote{p.Name, text})
 	}
+	return notes
 }
 
 // Selected returns the node and the time of a backup that WithRepository has selected.
@@ -228,7 +231,7 @@ func pathsIn(part *archive.Part, only []string) (paths []string) {
 }
 
 func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress func(int64)) error {
-	s.progress.Step(claim + ": restoring its data")
+	s.progress.Detail(claim + ": restoring its data")
 	part := s.index.Part(claim)
 	if err := s.checkUnrepaired(ctx, part); err != nil {
 		return err
@@ -246,7 +249,7 @@ func (s *remoteSource) Extract(ctx context.Context, claim, dir string, progress 
 
 // Volume returns the image of a raw device.
 func (s *remoteSource) Volume(ctx context.Context, claim string) (claimdata.Stream, error) {
-	s.progress.Step(claim + ": restoring its data")
+	s.progress.Detail(claim + ": restoring its data")
 	part := s.index.Part(claim)
 	content, w := io.Pipe()
 	s.pipes = append(s.pipes, content)
@@ -270,7 +273,7 @@ func (s *remoteSource) Verify(ctx context.Context, claims []string) error {
 
 func (s *remoteSource) verify(ctx context.Context, claim string) error {
 	part := s.index.Part(claim)
-	s.progress.Step(claim + ": verifying its data")
+	s.progress.Detail(claim + ": verifying its data")
 	s.progress.Begin(claim, part.Volume.Bytes)
 	err := s.checkUnrepaired(ctx, part)
 	if err == nil {
@@ -342,7 +345,7 @@ func (r *restoration) stageImages(ctx context.Context) (err error) {
 	if r.remote == nil || part == nil {
 		return nil
 	}
-	r.Progress.Step("reading the images that were loaded")
+	r.Progress.Detail("reading the images that were loaded")
 	source := &remoteSource{remote: r.remote, partial: r.Partial}
 	losses := len(source.losses)
 	if err := source.checkUnrepaired(ctx, part); err != nil {

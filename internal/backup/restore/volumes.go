@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/backup/archive"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 )
@@ -51,14 +52,34 @@ func announce(progress claimdata.Progress, plan *claimdata.Plan, dryRun bool) {
 		claimdata.Leave:   "it would retain its present data",
 		claimdata.Defer:   "it is a disk, and would be restored later, with --claim",
 	}
+	var notes []volumeNote
 	for _, c := range plan.Changes {
 		action := actions[c.Action]
 		if dryRun && action != "" {
-			progress.Step(c.Volume.Claim + ": " + action)
+			notes = append(notes, volumeNote{c.Volume.Claim, action})
 		}
 		for _, note := range c.Notes {
-			progress.Step(c.Volume.Claim + ": " + note)
+			notes = append(notes, volumeNote{c.Volume.Claim, note})
 		}
+	}
+	printNotes(progress, notes)
+}
+
+// A volumeNote is something that the operator must know about one volume.
+type volumeNote struct{ volume, text string }
+
+// printNotes prints a line for each note. A text that many volumes have gets one line, which names all of them.
+func printNotes(progress claimdata.Progress, notes []volumeNote) {
+	for _, same := range brief.Group(notes, func(n volumeNote) string { return n.text }) {
+		var volumes []string
+		for _, n := range same {
+			volumes = append(volumes, n.volume)
+		}
+		subject := volumes[0]
+		if len(volumes) > 1 {
+			subject = fmt.Sprintf("each of %d volumes (%s)", len(volumes), strings.Join(volumes, ", "))
+		}
+		progress.Step(subject + ": " + same[0].text)
 	}
 }
 
@@ -163,7 +184,7 @@ func (s *volumeSource) Volume(ctx context.Context, claim string) (claimdata.Stre
 	}
 
 	s.next++
-	s.progress.Step(claim + ": restoring its data")
+	s.progress.Detail(claim + ": restoring its data")
 	entries := s.current.EntriesOf(stored)
 	if filter := s.backup.Filter(claim, len(s.selectedPaths[claim]) > 0); filter != nil {
 		return filteredStream{filter.Apply(entries)}, nil

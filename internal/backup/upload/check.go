@@ -52,9 +52,9 @@ func (u *job) check(ctx context.Context) error {
 // readData runs restic's check; see [restic.Client.Check].
 func (u *job) readData(ctx context.Context, subset int) (brokenPacks []string, err error) {
 	if subset == 0 {
-		u.Progress.Step("checking the repository, and reading all of its data")
+		u.Progress.Detail("checking the repository, and reading all of its data")
 	} else {
-		u.Progress.Step(fmt.Sprintf("checking the repository, and reading part %d of %d of its data", subset, restic.Subsets))
+		u.Progress.Detail(fmt.Sprintf("checking the repository, and reading part %d of %d of its data", subset, restic.Subsets))
 	}
 	err = u.withLock(ctx, func() error {
 		brokenPacks, err = u.restic.Check(ctx, subset)
@@ -75,7 +75,7 @@ func (u *job) compareSamples(ctx context.Context) error {
 			if len(paths) == 0 || !content.Has(s.Snapshot) { // The retention of another run may have removed it.
 				continue
 			}
-			u.Progress.Step(s.volume.Claim + ": comparing stored files with their originals")
+			u.Progress.Detail(s.volume.Claim + ": comparing stored files with their originals")
 			err := u.withCheckDir(func(dir string) error {
 				files := restic.Restore{Snapshot: s.Snapshot, Path: catalog.VolumePath(s.volume.Claim), Target: dir, Only: paths, NoXattrs: true}
 				if err := u.restic.Restore(ctx, files); err != nil {
@@ -105,7 +105,7 @@ func (u *job) withCheckDir(use func(dir string) error) error {
 }
 
 func (u *job) checkState(ctx context.Context) error {
-	u.Progress.Step("restoring the node's state into a scratch directory")
+	u.Progress.Detail("restoring the node's state into a scratch directory")
 	content := u.catalog.Load()
 	runs := content.Runs(u.Node.ID)
 	if len(runs) == 0 {

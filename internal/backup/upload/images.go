@@ -133,7 +133,7 @@ func (u *job) uploadImages(ctx context.Context, host *runtimehost.Host, names []
 		return "", fmt.Errorf("their archive needs %sB, and %s can spare %sB: free some space", units.Size(size), u.workDir, units.Size(spare))
 	}
 
-	u.Progress.Step("uploading the images that were loaded")
+	u.Progress.Detail("uploading the images that were loaded")
 	file, err := tempfile.New(u.workDir, tempfile.Reserve{})
 	if err != nil {
 		return "", err

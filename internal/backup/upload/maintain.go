@@ -105,7 +105,7 @@ func (u *job) applyRetention(ctx context.Context, prune bool) error {
 	if err := u.forgetExpired(ctx, !hasFailures || prune); err != nil || !prune {
 		return err
 	}
-	u.Progress.Step("removing the data that no backup needs")
+	u.Progress.Detail("removing the data that no backup needs")
 	return u.withLock(ctx, func() error { return u.restic.Prune(ctx) })
 }
 
@@ -144,6 +144,6 @@ func (u *job) forgetExpired(ctx context.Context, drafts bool) error {
 	if len(remove) == 0 {
 		return nil
 	}
-	u.Progress.Step(fmt.Sprintf("removing temporary and expired snapshots: %d", len(remove)))
+	u.Progress.Detail(fmt.Sprintf("removing temporary and expired snapshots: %d", len(remove)))
 	return u.withLock(ctx, func() error { return u.restic.Forget(ctx, remove) })
 }

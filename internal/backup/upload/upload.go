@@ -234,7 +234,7 @@ func (u *job) storeAll(ctx context.Context) error {
 		}
 		return errStore
 	}
-	u.Progress.Step("uploading the node's state")
+	u.Progress.Detail("uploading the node's state")
 	return u.commit(ctx, pending.outcomes)
 }
 

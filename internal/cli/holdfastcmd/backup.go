@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/fspath"
 	"github.com/holdfast-dev/holdfast/internal/linux/container"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/presence"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
@@ -45,6 +47,7 @@ func (f *claimFlags) selection() (archive.Selection, error) {
 type backupFlags struct {
 	volumes bool
 	claims  claimFlags
+	format  cli.Format
 
 	now    bool
 	check  bool
@@ -94,6 +97,7 @@ repository fails.`,
 	flags.BoolVar(&f.now, "now", false, "run the scheduled backup to the node's repository")
 	flags.BoolVar(&f.check, "check", false, "with --now, also check the repository, as the node does weekly")
 	flags.BoolVar(&f.repair, "repair", false, "with --now, first repair the repository, without changing any snapshot")
+	flags.StringVarP((*string)(&f.format), "output", "o", "", `"wide" lists every step, and each omission on its own line`)
 	flags.BoolVar(&f.scheduled, "scheduled", false, "run as the agent's child")
 	flags.Lookup("scheduled").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("now", "claim", "exclude-claim")
@@ -106,6 +110,9 @@ repository fails.`,
 }
 
 func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
+	if f.format != cli.Table && f.format != cli.Wide {
+		return fmt.Errorf(`--output %q: want wide; to name the backup's file, give it as the argument`, f.format)
+	}
 	in, err := openAsRoot(cmd, g)
 	if err != nil {
 		return err
@@ -128,13 +135,13 @@ func (f *backupFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	selectsClaims := len(claims.Only)+len(claims.Except) > 0
 	cfg := backupfile.Config{Instance: in, Volumes: f.volumes || selectsClaims, Claims: claims, UsedFiles: inspect.UsedFiles}
 
-	out := newMeter(cmd.OutOrStdout())
+	out := newBriefMeter(cmd.OutOrStdout(), f.format)
 	if len(args) == 1 && args[0] == standardStream {
 		if isTerminal(cmd.OutOrStdout()) {
 			return errors.New("standard output is a terminal: redirect it to a file or a pipe")
 		}
 		cfg.Output = cmd.OutOrStdout()
-		out = newMeter(cmd.ErrOrStderr())
+		out = newBriefMeter(cmd.ErrOrStderr(), f.format)
 	} else {
 		if err := checkDestination(cmd.Context(), args); err != nil {
 			return err
@@ -167,11 +174,8 @@ func openAsRoot(cmd *cobra.Command, g *global) (*instance.Instance, error) {
 }
 
 func reportBackup(out *meter, done backupfile.Created) error {
-	for _, omission := range done.Omitted {
-		if !omission.Missing { // The error below names the others.
-			out.Step("Skipped: " + omission.String())
-		}
-	}
+	isMissing := func(o claimdata.Omission) bool { return o.Missing } // The error below names those.
+	printOmissions(out, "Skipped", slices.DeleteFunc(slices.Clone(done.Omitted), isMissing))
 	if done.KeyFile != "" {
 		out.Step("Restoring this backup needs the key file " + done.KeyFile + ", which is not in it: keep a copy elsewhere.")
 	}

@@ -78,22 +78,30 @@ data it contains, and all that it omits. -o json prints the backup's index.`,
 func printIndex(w io.Writer, index archive.Index, format cli.Format) error {
 	fmt.Fprintf(cli.Escape(w), "The backup is intact: node %s, as of %s, written by Holdfast %s.\n",
 		index.Node, index.Created.Local().Format(time.DateTime), index.Holdfast)
-	if len(index.Volumes) > 0 {
+	for _, line := range omissionLines(index.Omitted, format != cli.Wide) {
+		fmt.Fprintln(w, "Not in the backup: "+cli.Visible(line))
+	}
+
+	volumes := index.AllVolumes()
+	if len(volumes) > cli.MaxRows && format != cli.Wide {
+		var space int64
+		for _, v := range volumes {
+			space += v.Usage.Space
+		}
+		fmt.Fprintf(w, "It has %d volumes with %s, which -o wide lists.\n", len(volumes), byteCount(space))
+		return nil
+	}
+	if len(volumes) > 0 {
 		headers := []string{"claim", "kind", "size", "files", "path"}
 		if format != cli.Wide {
 			headers = headers[:4]
 		}
 		grid := cli.NewGrid(w, headers...)
-		for _, v := range index.AllVolumes() {
+		for _, v := range volumes {
 			cells := []any{v.Claim, string(v.Kind), cli.Size(uint64(v.Usage.Space)), v.Usage.Files, v.Path}
 			grid.Row(cells[:len(headers)]...)
 		}
-		if err := grid.Flush(); err != nil {
-			return err
-		}
-	}
-	for _, omission := range index.Omitted {
-		fmt.Fprintln(w, "Not in the backup: "+cli.Visible(omission.String()))
+		return grid.Flush()
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package holdfastcmd
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -15,11 +16,15 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/clusterexport"
 )
+
+// maxExportedVolumes is how many volumes the summary of an export lists, unless the format is wide.
+const maxExportedVolumes = 4
 
 type exportOptions struct {
 	dir      string // absolute; empty with dryRun
@@ -119,30 +124,37 @@ func (o *exportOptions) run(cmd *cobra.Command, in *instance.Instance) error {
 	if done, err := o.format.Data(cmd.OutOrStdout(), plan); done {
 		return err
 	}
-	return o.print(cmd.OutOrStdout(), in, plan, cli.Width(cmd.OutOrStdout()))
+	return o.print(cmd.OutOrStdout(), in, plan, o.format, cli.Width(cmd.OutOrStdout()))
 }
 
 // readme returns the summary of an export, for its README.txt.
 func (o *exportOptions) readme(in *instance.Instance, plan *clusterexport.Plan) ([]byte, error) {
 	const width = 100
 	var text bytes.Buffer
-	err := o.print(&text, in, plan, width)
+	err := o.print(&text, in, plan, cli.Wide, width)
 	return text.Bytes(), err
 }
 
 // print writes the summary of an export, with its prose fitted to width.
-func (o *exportOptions) print(w io.Writer, in *instance.Instance, plan *clusterexport.Plan, width int) error {
-	if err := printExportContents(w, plan); err != nil {
+func (o *exportOptions) print(w io.Writer, in *instance.Instance, plan *clusterexport.Plan, format cli.Format, width int) error {
+	if err := printExportContents(w, plan, format); err != nil {
 		return err
 	}
 	paragraph := func(indent, text string) { fmt.Fprintln(w, cli.Wrap(indent+cli.Visible(text), indent, width)) }
 	fmt.Fprintln(w, "\nWhat is different in a cluster:")
 	for _, note := range plan.Notes {
+		if format != cli.Wide {
+			paragraph("  ", note.Code+": "+cmp.Or(brief.List(note.Subjects, "; "), note.Message))
+			continue
+		}
 		fmt.Fprintln(w, "\n"+note.Code)
 		paragraph("  ", note.Message+" "+string(note.Hint))
 		for _, subject := range note.Subjects {
 			fmt.Fprintln(w, "    "+cli.Visible(subject))
 		}
+	}
+	if format != cli.Wide {
+		paragraph("", "-o wide and the export's README.txt explain these notes, and say what to do.")
 	}
 	if o.dryRun {
 		fmt.Fprintln(w, "\nThis was a dry run: nothing was written or changed.")
@@ -155,23 +167,40 @@ Next:
   1. Stop the node: %s
      If systemd runs it, keep it from starting at boot: systemctl disable holdfast
   2. Make this host a node of the cluster, with the name %s.
-  3. Do what the notes above say. Then, with KUBECONFIG set to the cluster's, run:
+  3. Do what the notes say. Then, with KUBECONFIG set to the cluster's, run:
      %s
 `, in.DownCommand(), plan.NodeName, shellword.Command("", filepath.Join(o.dir, clusterexport.Script)))
 	return nil
 }
 
-func printExportContents(w io.Writer, plan *clusterexport.Plan) error {
+// printExportFiles counts the objects by kind. The wide format does that for each file.
+func printExportFiles(w io.Writer, plan *clusterexport.Plan, format cli.Format) error {
 	files := cli.NewGrid(w, "file", "objects")
+	var all []string
 	for _, f := range plan.Files {
 		var counts []string
 		for _, kind := range slices.Sorted(maps.Keys(f.Kinds)) {
 			counts = append(counts, fmt.Sprintf("%d %s", f.Kinds[kind], kind))
 		}
-		files.Row(f.Name, strings.Join(counts, ", "))
+		all = append(all, counts...)
+		if format == cli.Wide {
+			files.Row(f.Name, strings.Join(counts, ", "))
+		}
 	}
-	if err := files.Flush(); err != nil || len(plan.Volumes) == 0 {
+	if format == cli.Wide {
+		return files.Flush()
+	}
+	_, err := fmt.Fprintln(w, cli.Wrap("Objects: "+cli.Visible(cmp.Or(strings.Join(all, ", "), "none")), "  ", cli.Width(w)))
+	return err
+}
+
+func printExportContents(w io.Writer, plan *clusterexport.Plan, format cli.Format) error {
+	if err := printExportFiles(w, plan, format); err != nil || len(plan.Volumes) == 0 {
 		return err
+	}
+	if len(plan.Volumes) > maxExportedVolumes && format != cli.Wide {
+		fmt.Fprintf(w, "%d claims are bound to their data on this host; -o wide lists the paths.\n", len(plan.Volumes))
+		return nil
 	}
 	fmt.Fprintln(w)
 	volumes := cli.NewGrid(w, "claim", "volume", "path")

@@ -13,20 +13,34 @@ import (
 	"golang.org/x/term"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The time between two reports of a meter. A log gets fewer than a terminal.
+// The time between two reports of progress. In a log, where each report is a line, it doubles up to a limit.
 const (
 	terminalInterval = 500 * time.Millisecond
-	logInterval      = 10 * time.Second
 	firstLogInterval = 2 * time.Second
+	logInterval      = 10 * time.Second
+	maxLogInterval   = 5 * time.Minute
 )
+
+// maxDetailLines is the number of lines after which a brief meter lists no more details. The rest of the screen is for
+// warnings and the result.
+const maxDetailLines = 12
 
 // A meter prints the steps of a command that copies data, and how far the current copy is. On a
 // terminal that is one line, which it overwrites.
 type meter struct {
 	out      io.Writer
 	terminal bool
+
+	// brief is set if the output must fit on a screen. printed has the steps that such a meter does not repeat.
+	brief   bool
+	printed map[string]bool
+	// lines counts the steps and details, and logged counts the reports in a log.
+	lines, logged int
+	// omitsDetails is set once a detail has not been listed.
+	omitsDetails bool
 
 	label       string
 	done, total int64
@@ -38,6 +52,13 @@ type meter struct {
 
 func newMeter(out io.Writer) *meter { return &meter{out: out, terminal: isTerminal(out)} }
 
+// newBriefMeter is newMeter for a command that works on many volumes. Only the wide format lists all details.
+func newBriefMeter(out io.Writer, format cli.Format) *meter {
+	m := newMeter(out)
+	m.brief, m.printed = format != cli.Wide, map[string]bool{}
+	return m
+}
+
 // isTerminal reports whether a reader or a writer is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
@@ -46,8 +67,41 @@ func isTerminal(stream any) bool {
 
 // Step prints a line of text.
 func (m *meter) Step(text string) {
+	if m.brief {
+		if m.printed[text] {
+			return
+		}
+		m.printed[text] = true
+	}
+	m.printLine(text)
+}
+
+// Detail prints a line of text, unless a brief meter has filled its part of the screen. A terminal then shows the text
+// until the next line.
+func (m *meter) Detail(text string) {
+	if !m.brief || m.lines < maxDetailLines {
+		m.printLine(text)
+		return
+	}
+	if !m.omitsDetails {
+		m.omitsDetails = true
+		m.printLine("The other routine steps are listed only with -o wide.")
+	}
+	if m.terminal {
+		m.overwrite(cli.Visible(text))
+	}
+}
+
+func (m *meter) printLine(text string) {
 	m.endLine()
+	m.lines++
 	fmt.Fprintln(m.out, cli.Visible(text))
+}
+
+// overwrite replaces the last line of a terminal. A text that wrapped could not be erased.
+func (m *meter) overwrite(text string) {
+	fmt.Fprint(m.out, clearLine+cli.Truncate(text, cli.Width(m.out)))
+	m.lineOpen = true
 }
 
 // Begin starts to report on a copy of about total bytes.
@@ -55,9 +109,10 @@ func (m *meter) Begin(label string, total int64) {
 	m.label = label
 	m.done = 0
 	m.total = total
-	m.due = time.Now().Add(firstLogInterval)
 	if m.terminal {
 		m.due = time.Now().Add(terminalInterval)
+	} else if first := time.Now().Add(firstLogInterval); first.After(m.due) {
+		m.due = first
 	}
 }
 
@@ -72,12 +127,12 @@ func (m *meter) Add(bytes int64) {
 		text += fmt.Sprintf(" of %s (%d%%)", byteCount(m.total), 100*m.done/m.total)
 	}
 	if m.terminal {
-		fmt.Fprint(m.out, clearLine+text)
+		m.overwrite(text)
 		m.due = time.Now().Add(terminalInterval)
-		m.lineOpen = true
 	} else {
 		fmt.Fprintln(m.out, text)
-		m.due = time.Now().Add(logInterval)
+		m.logged++
+		m.due = time.Now().Add(retry.Backoff(m.logged, logInterval, maxLogInterval))
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/claimdata"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
@@ -55,7 +56,7 @@ keeps the data that it replaces. "holdfast restore --list" lists the backups.`,
 
 // upload runs the scheduled backup.
 func (f *backupFlags) upload(cmd *cobra.Command, in *instance.Instance) error {
-	out := newMeter(cmd.OutOrStdout())
+	out := newBriefMeter(cmd.OutOrStdout(), f.format)
 	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -80,15 +81,12 @@ func withHint(f offsite.Failure) string {
 
 func reportUpload(out *meter, done upload.Result, mustCheck bool) error {
 	status := done.Status
-	for _, omission := range done.Omitted {
-		// The failures follow below.
-		hasFailed := func(p offsite.Part) bool {
-			return p.Name == cmp.Or(omission.Claim, omission.Path) && p.Omission() != offsite.Failure{}
-		}
-		if !slices.ContainsFunc(status.Parts, hasFailed) {
-			out.Step("Skipped: " + omission.String())
-		}
+	hasFailed := func(o claimdata.Omission) bool { // The failures follow below.
+		return slices.ContainsFunc(status.Parts, func(p offsite.Part) bool {
+			return p.Name == cmp.Or(o.Claim, o.Path) && p.Omission() != offsite.Failure{}
+		})
 	}
+	printOmissions(out, "Skipped", slices.DeleteFunc(slices.Clone(done.Omitted), hasFailed))
 	if len(done.Prerequisites) > 0 {
 		out.Step("Store a copy of these outside this host, for example in a password manager. A restore needs them, and no backup has them:")
 		for _, p := range done.Prerequisites {
@@ -224,7 +222,7 @@ func (f *restoreFlags) restoreFromRepository(cmd *cobra.Command, g *global, clai
 		}
 		return printBackupList(cmd.OutOrStdout(), entries, f.format)
 	}
-	return restore.WithRepository(ctx, g.rootDir, settings, query, newMeter(cmd.OutOrStdout()), func(source restore.Source) error {
+	return restore.WithRepository(ctx, g.rootDir, settings, query, f.progress, func(source restore.Source) error {
 		flags.selectedNode, flags.selectedTime = source.Selected()
 		source.KeyFile = f.keyFile
 		source.Partial = flags.partial

@@ -46,6 +46,8 @@ type restoreFlags struct {
 	keyFile     string
 	repository  repositoryFlags
 
+	// progress prints the steps of the repository and of the restore.
+	progress *meter
 	// confirm is nil if no operator is asked before an erasure.
 	confirm restore.Confirm
 	// ask is nil if no operator is asked before the restore of a part of an application.
@@ -101,8 +103,8 @@ in the trash.`,
   holdfast restore --root-dir /srv/trial --new-identity node.tar.zst
   holdfast restore --empty`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("output") && !f.repository.list {
-				return errors.New("--output needs --list")
+			if (f.format == cli.JSON || f.format == cli.YAML) && !f.repository.list {
+				return fmt.Errorf("--output %s needs --list", f.format)
 			}
 			selectsBackup := len(args) > 0 || f.repository != repositoryFlags{partial: f.repository.partial}
 			if f.undo && selectsBackup {
@@ -132,7 +134,7 @@ in the trash.`,
 	flags.StringArrayVar(&f.claims.except, "exclude-claim", nil, "restore everything but the data of this claim or host directory; can be repeated")
 	flags.StringVar(&f.keyFile, "encryption-key-file", "", `key file of an encrypted backup, which the restored node goes on using (default the node's, or "<root-dir>/encryption.key")`)
 	flags.StringVar(&f.application, "application", "", "restore only the data of this application of the running node")
-	flags.VarP(&f.format, "output", "o", "output format of --list")
+	flags.VarP(&f.format, "output", "o", `output format of --list; for a restore, "wide" lists every step`)
 	f.repository.add(cmd)
 	completeFlags(cmd, g.completeClaims, "claim", "exclude-claim")
 	completeFlags(cmd, g.completeApplications, "application")
@@ -165,6 +167,11 @@ func (f *restoreFlags) run(cmd *cobra.Command, g *global, args []string) error {
 	if err != nil {
 		return err
 	}
+	f.progress = newBriefMeter(cmd.OutOrStdout(), f.format)
+	if len(claims.Only) > 0 { // The owner has chosen a few volumes, and wants to see what becomes of each.
+		f.progress = newMeter(cmd.OutOrStdout())
+	}
+	defer f.progress.endLine()
 	switch {
 	case f.dryRun:
 		f.confirm = func(context.Context, []string) error {
@@ -329,7 +336,7 @@ func (f *restoreFlags) dryRunEnd() string {
 func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore.Source, exclude []string) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	out := newMeter(cmd.OutOrStdout())
+	out := f.progress
 	cfg := restore.NodeConfig{
 		Source:      source,
 		RootDir:     g.rootDir,
@@ -355,9 +362,7 @@ func (f *restoreFlags) restoreNode(cmd *cobra.Command, g *global, source restore
 		return fmt.Errorf("restore the node in %s: %w", g.rootDir, err)
 	}
 
-	for _, omission := range done.Index.Missing() {
-		out.Step("Not in the backup: " + omission.String())
-	}
+	printOmissions(out, "Not in the backup", done.Index.Missing())
 	for _, file := range done.MissingFiles {
 		out.Step(fmt.Sprintf("Not in the backup: %s, which %s names: put your copy there before you start the node", file.Where, file.What))
 	}
@@ -427,11 +432,9 @@ func (f *restoreFlags) withClaims(cmd *cobra.Command, g *global, run func(contex
 	if err != nil {
 		return err
 	}
-	out := newMeter(cmd.OutOrStdout())
-	defer out.endLine()
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	return run(ctx, restore.ClaimConfig{Instance: in, Application: f.application, Data: f.data, DryRun: f.dryRun, Confirm: f.confirm, Progress: out})
+	return run(ctx, restore.ClaimConfig{Instance: in, Application: f.application, Data: f.data, DryRun: f.dryRun, Confirm: f.confirm, Progress: f.progress})
 }
 
 func (f *restoreFlags) restoreClaims(ctx context.Context, cfg restore.ClaimConfig, source restore.Source, selection archive.Selection) error {
@@ -520,8 +523,10 @@ func (f *restoreFlags) printRestored(out io.Writer, in *instance.Instance, resto
 		fmt.Fprintf(out, "These host directories had files, and are restored: %s\n", strings.Join(dirs, ", "))
 		fmt.Fprintf(out, "To bring their former files back, run: %s\n", undoClaimsCommand(in, dirs))
 	}
-	for _, claim := range done.Retained {
-		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", claim)
+	if claims := done.Retained; len(claims) == 1 {
+		fmt.Fprintf(out, "Claim %s retains the data that it has on this host.\n", claims[0])
+	} else if len(claims) > 1 {
+		fmt.Fprintf(out, "These %d claims retain the data that they have on this host: %s\n", len(claims), strings.Join(claims, ", "))
 	}
 	for _, claim := range done.Deferred {
 		if done.IsCopy {

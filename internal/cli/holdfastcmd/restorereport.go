@@ -41,14 +41,23 @@ func (f *restoreFlags) isOlder(p archive.Part) bool {
 	return p.Volume != nil && !p.Time.IsZero() && f.repository.selectedTime.Sub(p.Time) >= time.Minute
 }
 
+// maxOlderVolumes is how many volumes olderData names. It counts more.
+const maxOlderVolumes = 3
+
 // olderData gives the time of each selected volume whose data is older than the backup.
 func (f *restoreFlags) olderData(index archive.Index, selection archive.Selection) (lines []string) {
+	var times []time.Time
 	for _, p := range index.Parts {
 		if f.isOlder(p) && selection.Has(p.Name) {
+			times = append(times, p.Time)
 			lines = append(lines, fmt.Sprintf("The data of %s is %s.", p.Name, f.originOf(index, p.Name)))
 		}
 	}
-	return lines
+	if len(lines) <= maxOlderVolumes || f.format == cli.Wide {
+		return lines
+	}
+	oldest := slices.MinFunc(times, time.Time.Compare).Local().Format(time.DateTime)
+	return []string{fmt.Sprintf("The data of %d volumes is older than the backup, at the most as of %s; -o wide lists them.", len(lines), oldest)}
 }
 
 // claimResults says what the restore of some claims and host directories has done with each of them.

@@ -21,7 +21,7 @@ func newSources(g *global) *cobra.Command {
 it provides with file and line, problems in its documents, and ignored files.
 It names each application whose latest change is not good. For a manifest
 repository it adds the accepted commit and its outcome, a rejected one with its
-causes, and the last contact.
+causes, and the last contact. More than 16 objects are listed only with -o wide.
 
 An unavailable source removes nothing: its last valid content remains applied.
 The states are:

@@ -30,6 +30,8 @@ func newStatus(g *global) *cobra.Command {
 the workloads, Services and pods that belong to no application. An error is
 something that is broken now; a warning may become one. "-o wide" shows all
 workloads, Services, pods, backups, components, sources and image archives.
+Without it, repeated warnings are counted, and so are the good applications of
+a node that has more than 16.
 
 With a name, it shows the details of that application, and only its errors count.
 The name of a workload or pod stands for its application.

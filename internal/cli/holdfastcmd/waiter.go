@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -73,7 +74,7 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 	defer stop()
 
 	quietUntil := time.Now().Add(firstLogInterval)
-	pending, printed := "the node has not responded", ""
+	pending, printed, lines := "the node has not responded", "", 0
 	for ctx.Err() == nil {
 		o, err := w.poll(ctx)
 		if err != nil || o.pending == "" {
@@ -85,7 +86,7 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 
 		pending = o.pending
 		if time.Now().Before(quietUntil) && !w.awaitsCommit() {
-			// A short wait prints no progress.
+			// A short wait prints no progress, and a long one prints it less and less often.
 			quiet, cancel := context.WithDeadline(ctx, quietUntil)
 			w.awaitChange(quiet, o)
 			cancel()
@@ -94,6 +95,8 @@ func (w *waiter) wait(ctx context.Context, timeout time.Duration) (outcome, erro
 		if pending != printed {
 			fmt.Fprintln(w.progress, "Waiting: "+cli.Visible(pending))
 			printed = pending
+			lines++
+			quietUntil = time.Now().Add(retry.Backoff(lines, firstLogInterval, maxLogInterval))
 		}
 		w.awaitChange(ctx, o)
 	}
@@ -158,7 +161,7 @@ func (w *waiter) poll(ctx context.Context) (outcome, error) {
 		}
 	}
 	if len(pending) > 0 {
-		return outcome{pending: strings.Join(pending, "; "), changing: true}, nil
+		return outcome{pending: brief.List(pending, "; "), changing: true}, nil
 	}
 
 	// A report costs the node far more than the list, so it is only requested now.
@@ -314,7 +317,7 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 	case incomplete != nil: // A failure may be missing from the report.
 		o.pending = incomplete.Message
 	default:
-		o.pending = strings.Join(unready, "; ")
+		o.pending = brief.List(unready, "; ")
 	}
 	return o
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -18,7 +19,39 @@ import (
 // shortHash is the length to which commits and digests are abbreviated.
 const shortHash = 12
 
+// printApplications writes a row for each application. If those would not fit on a screen, it counts the applications
+// that are good and ready, and have no gap in their backups.
 func printApplications(w io.Writer, apps []appstatus.Summary, format cli.Format, now time.Time) error {
+	if len(apps) <= cli.MaxRows || format == cli.Wide {
+		return printApplicationRows(w, apps, format, now)
+	}
+
+	var others []appstatus.Summary
+	var good []string
+	for _, app := range apps {
+		if app.RowState() == appstatus.Good && !app.Backup.Incomplete {
+			good = append(good, app.Name)
+		} else {
+			others = append(others, app)
+		}
+	}
+	if len(others) > 0 {
+		if err := printApplicationRows(w, others, format, now); err != nil {
+			return err
+		}
+	}
+	printGood(w, good)
+	return nil
+}
+
+// printGood writes one line for many applications that are good.
+func printGood(w io.Writer, names []string) {
+	if len(names) > 0 {
+		fmt.Fprintf(w, "Good: %s, which -o wide lists (%s)\n", count(len(names), "application"), cli.Visible(brief.List(names, ", ")))
+	}
+}
+
+func printApplicationRows(w io.Writer, apps []appstatus.Summary, format cli.Format, now time.Time) error {
 	grid := cli.NewGrid(w, "application", "state", "ready", "revision", "backup", "address")
 	for _, app := range apps {
 		var ready, revision string
@@ -206,7 +239,12 @@ func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Pr
 	}
 	width := cli.Width(w)
 	w = cli.Escape(w)
+	var good []string
 	for _, app := range apps {
+		if len(apps) > cli.MaxRows && format != cli.Wide && app.State == appstatus.Good && app.Message == "" {
+			good = append(good, app.Name)
+			continue
+		}
 		isOwn := func(p health.Problem) bool {
 			return slices.Contains(app.Files, p.File) || p.Object == control.ApplicationObject(app.Name)
 		}
@@ -215,6 +253,7 @@ func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Pr
 		}
 		fmt.Fprintln(w, cli.Wrap(outcomeLine(app), "  ", width))
 	}
+	printGood(w, good)
 	printStoppedWorkloads(w, apps, width)
 	printMerges(w, apps, now.Add(-mergeNotice), width, now)
 	printProblems(w, "Problems:", problems, format, width, now)

@@ -9,19 +9,26 @@ import (
 )
 
 // PrintFindings writes a table of all findings, then the reason and remedy of each warning and
-// error. The wide format explains notes too.
+// error. Many checks that have passed are only counted. The wide format lists those, and explains notes too.
 func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) error {
 	if done, err := format.Data(w, findings); done {
 		return err
 	}
 	w = cli.Escape(w)
 	grid := cli.NewGrid(w, "level", "check", "found")
-	var blocking int
+	var blocking, passed int
 	for _, f := range findings {
+		if f.Level == doctor.OK && len(findings) > cli.MaxRows && format != cli.Wide {
+			passed++
+			continue
+		}
 		grid.Row(f.Level, f.ID, f.Found)
 		if f.Level == doctor.Error {
 			blocking++
 		}
+	}
+	if passed > 0 {
+		grid.Row(doctor.OK, count(passed, "check"), "-o wide lists them")
 	}
 	if err := grid.Flush(); err != nil {
 		return err

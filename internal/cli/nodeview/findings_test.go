@@ -1,6 +1,7 @@
 package nodeview
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,7 +32,11 @@ error   port-api   6443 is taken
 		"table":    {findings, cli.Table, table + fault + "\n1 of these prevent a node from running.\n"},
 		"wide":     {findings, cli.Wide, table + note + fault + "\n1 of these prevent a node from running.\n"},
 		"all well": {findings[:1], cli.Table, "LEVEL   CHECK   FOUND\nok      root    runs as root\n\nNothing prevents a node from running.\n"},
-		"json":     {findings[:1], cli.JSON, "[\n  {\n    \"id\": \"root\",\n    \"level\": \"ok\",\n    \"found\": \"runs as root\"\n  }\n]\n"},
+		"many": {
+			append(slices.Repeat(findings[:1], cli.MaxRows), findings[1]), cli.Table,
+			"LEVEL   CHECK       FOUND\nnote    swap        5 MiB\nok      16 checks   -o wide lists them\n\nNothing prevents a node from running.\n",
+		},
+		"json": {findings[:1], cli.JSON, "[\n  {\n    \"id\": \"root\",\n    \"level\": \"ok\",\n    \"found\": \"runs as root\"\n  }\n]\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
@@ -76,16 +77,42 @@ func printProblems(w io.Writer, title string, problems []health.Problem, format 
 	if len(problems) > 0 {
 		fmt.Fprintf(w, "\n%s\n", title)
 	}
-	shown := problems
-	if format != cli.Wide {
-		shown = health.Collapse(problems)
+	if format == cli.Wide {
+		for _, p := range problems {
+			printProblem(w, p, format, width, now)
+		}
+		return
 	}
-	for _, p := range shown {
-		printProblem(w, p, format, width, now)
+
+	shown := health.Collapse(problems)
+	for _, same := range brief.Group(shown, kindOf) {
+		printProblem(w, same[0], format, width, now)
+		if len(same) > 1 {
+			printRepeats(w, same[1:], width)
+		}
 	}
 	if len(shown) < len(problems) {
 		fmt.Fprintln(w, `  With -o wide, "holdfast status" and "holdfast sources" list every place.`)
 	}
+}
+
+// kindOf returns what the warnings about several objects share if they repeat each other. An error needs a remedy for
+// each object, so it is a kind by itself.
+func kindOf(p health.Problem) health.Problem {
+	if p.Severity != health.Warning || p.Code == "" || p.Object == (health.Object{}) {
+		return p
+	}
+	return health.Problem{Code: p.Code, Reason: p.Reason}
+}
+
+// printRepeats names all objects that have the warning above too. Some warnings are about data that has no backup.
+func printRepeats(w io.Writer, repeats []health.Problem, width int) {
+	var objects []string
+	for _, p := range repeats {
+		objects = append(objects, p.Object.String())
+	}
+	text := fmt.Sprintf("There are %d more of this kind, which -o wide lists: %s", len(repeats), strings.Join(slices.Compact(objects), ", "))
+	fmt.Fprintln(w, cli.Wrap(detailIndent+cli.Visible(text), detailIndent, width))
 }
 
 // printProblem writes a problem with its log, remedy, code and age. The wide format adds its reason.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 )
@@ -58,14 +59,28 @@ func PrintSources(w io.Writer, sources []control.Source, apps []control.Applicat
 		if len(s.Ignored) > 0 {
 			fmt.Fprintf(w, "\nIgnored in source %s:\n", s.Name)
 		}
-		for _, i := range s.Ignored {
-			fmt.Fprintf(w, "  %s: %s\n", cli.Visible(i.File), i.Reason)
-		}
+		printIgnoredInSource(w, s.Ignored, format)
 	}
 	if !unhealthy && !slices.ContainsFunc(apps, func(app control.Application) bool { return app.Pending }) {
 		fmt.Fprintln(w, "\nNothing is wrong.")
 	}
 	return nil
+}
+
+func printIgnoredInSource(w io.Writer, ignored []control.IgnoredFile, format cli.Format) {
+	kindOf := func(f control.IgnoredFile) control.IgnoredFile {
+		if format != cli.Wide {
+			f.File = ""
+		}
+		return f
+	}
+	for _, same := range brief.Group(ignored, kindOf) {
+		var files []string
+		for _, f := range same {
+			files = append(files, f.File)
+		}
+		fmt.Fprintf(w, "  %s: %s\n", cli.Visible(brief.List(files, ", ")), same[0].Reason)
+	}
 }
 
 // printSources writes one line per source.
@@ -87,15 +102,23 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 	return grid.Flush()
 }
 
-// printSourceObjects writes one line per applied object.
+// printSourceObjects writes one line per applied object. If those would not fit on a screen, it counts the objects that
+// have no note.
 func printSourceObjects(w io.Writer, sources []control.Source, format cli.Format) error {
 	headers := []string{"source", "object", "from", "note"}
 	if format == cli.Wide {
 		headers = append(headers, "pod")
 	}
+	total := 0
+	for _, s := range sources {
+		total += len(s.Objects)
+	}
 	var rows [][]any
 	for _, s := range sources {
 		for _, o := range s.Objects {
+			if total > cli.MaxRows && format != cli.Wide && note(s, o) == "" {
+				continue
+			}
 			name := o.Name
 			if o.Namespace != "" {
 				name = o.Namespace + "/" + name
@@ -107,15 +130,20 @@ func printSourceObjects(w io.Writer, sources []control.Source, format cli.Format
 			rows = append(rows, row)
 		}
 	}
-	if len(rows) == 0 {
-		return nil
+	if len(rows) > 0 {
+		fmt.Fprintln(w)
+		grid := cli.NewGrid(w, headers...)
+		for _, row := range rows {
+			grid.Row(row...)
+		}
+		if err := grid.Flush(); err != nil {
+			return err
+		}
 	}
-	fmt.Fprintln(w)
-	grid := cli.NewGrid(w, headers...)
-	for _, row := range rows {
-		grid.Row(row...)
+	if len(rows) < total {
+		fmt.Fprintf(w, "\nThere are %d objects in all, which -o wide lists.\n", total)
 	}
-	return grid.Flush()
+	return nil
 }
 
 // retentionNote says that a failing source's content remains applied, if it ever had any.

@@ -98,6 +98,8 @@ type fencedProgress struct {
 
 func (p *fencedProgress) Step(text string) { p.do(func() { p.to.Step(text) }) }
 
+func (p *fencedProgress) Detail(text string) { p.do(func() { p.to.Detail(text) }) }
+
 func (p *fencedProgress) Begin(claim string, total int64) { p.do(func() { p.to.Begin(claim, total) }) }
 
 func (p *fencedProgress) Add(bytes int64) { p.do(func() { p.to.Add(bytes) }) }

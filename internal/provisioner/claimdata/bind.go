@@ -34,7 +34,7 @@ func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeNam
 		if spec == nil {
 			return errNoClaim
 		}
-		s.progress.Step(claimKey + ": creating the claim")
+		s.progress.Detail(claimKey + ": creating the claim")
 		claim, err = claims.Create(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: *spec}, metav1.CreateOptions{})
 	}
 
@@ -47,7 +47,7 @@ func (s *Session) Bind(ctx context.Context, client kubernetes.Interface, nodeNam
 		return nil
 	}
 
-	s.progress.Step(claimKey + ": waiting for its volume")
+	s.progress.Detail(claimKey + ": waiting for its volume")
 	if err := requestVolume(ctx, client, nodeName, claim); err != nil {
 		return err
 	}

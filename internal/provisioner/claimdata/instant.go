@@ -128,7 +128,7 @@ func (s *Session) readAtInstant(ctx context.Context, g group, c consumer) (insta
 
 	instant = time.Now()
 	if len(g) == 1 && s.snapshot(ctx, g[0]) {
-		s.progress.Step(g.String() + ": reading a btrfs snapshot, without a freeze")
+		s.progress.Detail(g.String() + ": reading a btrfs snapshot, without a freeze")
 		return instant, g.each(ctx, c.read)
 	}
 	if err := g.discard(); err != nil {
@@ -185,9 +185,9 @@ func (s *Session) whileFrozen(ctx context.Context, g group, purpose string, do f
 		instant = time.Now()
 		pods = frozen
 		if len(pods) == 0 {
-			s.progress.Step(g.String() + ": reading; no pod of the node uses it")
+			s.progress.Detail(g.String() + ": reading; no pod of the node uses it")
 		} else {
-			s.progress.Step(fmt.Sprintf("%s: its pods are frozen %s: %s", g, purpose, strings.Join(pods, ", ")))
+			s.progress.Detail(fmt.Sprintf("%s: its pods are frozen %s: %s", g, purpose, strings.Join(pods, ", ")))
 		}
 		if err := g.each(ctx, s.recheck); err != nil {
 			return err
@@ -195,7 +195,7 @@ func (s *Session) whileFrozen(ctx context.Context, g group, purpose string, do f
 		return g.each(ctx, do)
 	})
 	if err == nil && len(pods) > 0 {
-		s.progress.Step(fmt.Sprintf("%s: its pods were thawed after %v", g, time.Since(instant).Round(time.Millisecond)))
+		s.progress.Detail(fmt.Sprintf("%s: its pods were thawed after %v", g, time.Since(instant).Round(time.Millisecond)))
 	}
 	return instant, err
 }

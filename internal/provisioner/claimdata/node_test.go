@@ -107,9 +107,10 @@ func (n *testNode) setClass(class dirpool.Class) {
 
 func (n *testNode) pool() dirpool.Pool { return n.cfg.Classes["local"].Pool() }
 
-func (n *testNode) Step(text string)  { n.steps = append(n.steps, text) }
-func (*testNode) Begin(string, int64) {}
-func (*testNode) Add(int64)           {}
+func (n *testNode) Step(text string)   { n.steps = append(n.steps, text) }
+func (n *testNode) Detail(text string) { n.Step(text) }
+func (*testNode) Begin(string, int64)  {}
+func (*testNode) Add(int64)            {}
 
 func (n *testNode) open(cfg SessionConfig) *Session {
 	cfg.Progress = n

@@ -554,6 +554,9 @@ func (p *Plan) addNotes(c *Change) {
 		path := filepath.Join(c.at.path, e.path)
 		isTarget := slices.ContainsFunc(p.Changes, func(other *Change) bool { return other.Volume.Claim == e.claim })
 		if _, err := os.Lstat(path); err == nil && !isTarget && !e.isForeign {
+			if !v.isHostPath() {
+				path = e.path // The owner knows a claim by its name, and many claims may have the same note.
+			}
 			c.notef("%s is %s, and is left unchanged", path, e.description)
 		}
 	}

@@ -202,7 +202,7 @@ func (a archiver) setAside(ctx context.Context, m *member) error {
 	})
 	// Cloning fails, for example, for a file with the attribute nodatacow, or on a full disk.
 	if err != nil && ctx.Err() == nil {
-		a.progress.Step(fmt.Sprintf("%s: no reflink copy is possible: %v", m.Claim, err))
+		a.progress.Detail(fmt.Sprintf("%s: no reflink copy is possible: %v", m.Claim, err))
 		return errInPlace
 	}
 	m.copy = m.scratch.data()

@@ -168,7 +168,7 @@ func (p *Plan) reportRetained(c *Change) {
 		return
 	}
 	s := p.session
-	s.progress.Step(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
+	s.progress.Detail(fmt.Sprintf("%s: its former data is in the trash, in %s", c.Volume.Claim, top.describe(dir)))
 	if fspath.Within(dir, volumeDir) && len(c.Only) == 0 {
 		s.progress.Step(fmt.Sprintf(`Warning: until that data expires, containers see an empty directory %s in the volume and cannot remove it, `+
 			`which fails "rsync --delete" and "initdb" there; to erase the data now and give up the undo, run %q`,

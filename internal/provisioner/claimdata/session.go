@@ -16,8 +16,10 @@ import (
 
 // Progress shows the operator what is happening.
 type Progress interface {
-	// Step announces a step, in one line.
+	// Step announces a step, a result or a warning, in one line.
 	Step(text string)
+	// Detail is Step for routine work, such as that for each of many volumes. The operator may not see the line.
+	Detail(text string)
 	// Begin starts the count of a claim's bytes, to which Add adds. total is an estimate, or 0.
 	Begin(claim string, total int64)
 	Add(bytes int64)

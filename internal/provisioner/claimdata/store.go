@@ -87,7 +87,7 @@ func (s *Session) store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 	u := &uploader{Session: s, cfg: cfg, errView: treetar.CheckView(), jobs: map[*member]*job{}, allowances: map[diskID]*allowance{}}
 	defer u.close()
 	if u.errView != nil && s.agent != nil {
-		s.progress.Step(fmt.Sprintf(`Warning: %s: without FUSE, its pods are frozen for the whole read: %v: run "modprobe fuse"`, g, u.errView))
+		s.progress.Step(fmt.Sprintf(`Warning: without FUSE, pods are frozen for the whole read of their volumes: %v: run "modprobe fuse"`, u.errView))
 	}
 	if err := g.each(ctx, u.catchUp); err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (s *Session) store(ctx context.Context, volumes []*Volume, cfg StoreConfig)
 			return nil, err
 		}
 	} else {
-		s.progress.Step(g.String() + ": unchanged since the last backup")
+		s.progress.Detail(g.String() + ": unchanged since the last backup")
 	}
 	for _, m := range g {
 		stored = append(stored, u.jobs[m].result(instant))
@@ -168,7 +168,7 @@ func (u *uploader) catchUp(ctx context.Context, m *member) error {
 			return nil
 		}
 
-		u.progress.Step(m.Claim + ": uploading its changes")
+		u.progress.Detail(m.Claim + ": uploading its changes")
 		draft := Upload{Volume: m.Volume, Pass: Draft, Parent: j.baseline.Snapshot}
 		if u.errView != nil {
 			// This draft spares the freeze most of the upload. It is no parent, because nothing has verified it.
@@ -210,7 +210,7 @@ func (v *Volume) describe(files *treetar.Inventory, dir string) error {
 func (u *uploader) read(ctx context.Context, m *member) (err error) {
 	j := u.jobs[m]
 	if m.Kind == Block {
-		u.progress.Step(m.Claim + ": uploading its changes")
+		u.progress.Detail(m.Claim + ": uploading its changes")
 		j.baseline.Snapshot, err = u.uploadDevice(ctx, u.cfg.Repository, m.source(), Upload{Volume: m.Volume, Pass: Final})
 		return err
 	}
@@ -230,7 +230,7 @@ func (u *uploader) read(ctx context.Context, m *member) (err error) {
 		return nil
 	}
 
-	u.progress.Step(m.Claim + ": uploading its changes")
+	u.progress.Detail(m.Claim + ": uploading its changes")
 	// The kubelet creates an empty file in the place of a lost one.
 	isEmpty := !j.capture.HasFiles() || (m.Kind == File && !j.capture.HasContent())
 	final := Upload{Volume: m.Volume, Pass: Final, Parent: j.baseline.Snapshot, Empty: isEmpty}

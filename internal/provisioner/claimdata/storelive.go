@@ -54,7 +54,7 @@ func (s *Session) storeLive(ctx context.Context, v *Volume, parent string, repos
 		return Stored{}, err
 	}
 
-	s.progress.Step(v.Claim + ": uploading without a freeze")
+	s.progress.Detail(v.Claim + ": uploading without a freeze")
 	stored := Stored{Time: time.Now()}
 	u := Upload{Volume: v, Pass: Live, Parent: parent}
 	if v.Kind == Block {

@@ -312,6 +312,9 @@ func (s *Steps) Step(text string) {
 	}
 }
 
+// Detail is Step.
+func (s *Steps) Detail(text string) { s.Step(text) }
+
 // Begin does nothing.
 func (*Steps) Begin(string, int64) {}
 
