@@ -118,7 +118,7 @@ func (a *Applier) reconcile(ctx context.Context, desired Desired) (*round, error
 	}
 
 	if desired.Prune {
-		r.prune(ctx)
+		r.tombstones.batch(func() { r.prune(ctx) })
 	}
 	return r, nil
 }

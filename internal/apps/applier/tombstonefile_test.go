@@ -22,3 +22,19 @@ func TestTombstoneFileVersions(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchOfTombstonesIsWrittenTwice(t *testing.T) {
+	cfg := Config{TombstoneFile: filepath.Join(t.TempDir(), "tombstones.json"), Log: slog.New(slog.DiscardHandler)}
+	stones := loadTombstones(cfg)
+	stones.batch(func() {
+		for _, name := range []string{"a", "b", "c"} {
+			stones.put(tombstone{Key: manifest.Key{Kind: "Service", Name: name}})
+			if got := len(loadTombstones(cfg).all); got != 1 {
+				t.Errorf("after %s, the file has %d tombstones, want only the first", name, got)
+			}
+		}
+	})
+	if got := len(loadTombstones(cfg).all); got != 3 {
+		t.Errorf("after the batch, the file has %d tombstones, want 3", got)
+	}
+}

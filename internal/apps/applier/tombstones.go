@@ -44,6 +44,9 @@ type tombstones struct {
 	mu   sync.Mutex
 	path string // "" if the set is not persisted
 	all  map[manifest.Key]tombstone
+	// isBatching is set during batch, and changes counts the changes since its start.
+	isBatching bool
+	changes    int
 }
 
 func loadTombstones(cfg Config) *tombstones {
@@ -126,8 +129,26 @@ func (t *tombstones) expire(exists func(manifest.Key) bool) (next time.Duration)
 
 func (t *tombstones) remaining(stone tombstone) time.Duration { return t.ttl - time.Since(stone.Since) }
 
+// batch runs work, which may change many tombstones. The file has all of them, so it is written only for the first change,
+// and at the end.
+func (t *tombstones) batch(work func()) {
+	t.mu.Lock()
+	t.isBatching, t.changes = true, 0
+	t.mu.Unlock()
+
+	work()
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isBatching = false
+	if t.changes > 1 {
+		t.saveLocked()
+	}
+}
+
 func (t *tombstones) saveLocked() {
-	if t.path == "" {
+	t.changes++
+	if t.path == "" || (t.isBatching && t.changes > 1) {
 		return
 	}
 	stones := slices.SortedFunc(maps.Values(t.all), func(a, b tombstone) int { return a.Since.Compare(b.Since) })
