@@ -113,6 +113,7 @@ type Controller struct {
 	apps            map[string]*application
 	removed         removedRecords
 	store           recordStore
+	shared          sharedSave
 	// locked is set from a start without the encryption key until the key is back. Applications with
 	// incomplete records are left alone meanwhile, and nothing is saved or pruned.
 	locked bool
@@ -338,7 +339,7 @@ func (c *Controller) round(ctx context.Context) error {
 
 	// What already ran must start without a successful write. A revision that needs its record has saved it.
 	c.down.set(heldWorkloadsOf(apps))
-	errs = append(errs, c.save())
+	errs = append(errs, c.saveRound())
 	errs = append(errs, c.publish(ctx, snapshot))
 	c.report()
 	errs = append(errs, c.sweep(ctx, snapshot))
@@ -414,6 +415,7 @@ func (c *Controller) save() error {
 	if err := c.store.Save(records); err != nil {
 		return fmt.Errorf("save the revisions: %w", err)
 	}
+	clear(c.shared.before)
 	return nil
 }
 

@@ -21,6 +21,7 @@
 // data also holds after a crash. An idle Controller sends no requests.
 //
 //	controller.go   the loop; schedule.go: which applications it visits; application.go: the facts; steps.go: the actions
+//	sharedsave.go   how the edits of one round share a write of the records
 //	runstate.go     whether an application may run; stoppeddata.go: not without the data that it had at its stop
 //	down.go         the same rule for "holdfast down"; places.go: the capacity that a stopped application keeps
 //	regroup.go      records follow their documents; rename.go: also by a guess; adopt.go: missing records

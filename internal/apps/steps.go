@@ -205,8 +205,7 @@ func (c *Controller) apply(ctx context.Context, a *application, p plan, snapshot
 	// After a restart, an outdated record would start the old version on data that the new one has changed.
 	// A change that starts no pod goes ahead without its record, because it may be what frees the disk.
 	if len(p.edit.Affected()) > 0 {
-		if err := c.save(); err != nil {
-			*a.Record = before
+		if err := c.saveRevision(a, p, before); err != nil {
 			return err
 		}
 	}
