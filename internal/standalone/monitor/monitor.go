@@ -85,8 +85,8 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 	m.mu.Lock()
 	m.episodes = restored
-	m.inherited = restored.ongoing()
-	m.last = restored.ongoing()
+	m.inherited = withoutForecasts(restored.ongoing())
+	m.last = slices.Clone(m.inherited)
 	m.mu.Unlock()
 
 	select {
@@ -286,8 +286,31 @@ func unmeasured(inherited, now []health.Problem, running time.Duration) []health
 			needs = forecast
 		default:
 		}
-		return running >= needs || present[p.Key()]
+		return running >= needs || present[p.Key()] || hasFilled(p, now)
 	})
+}
+
+// hasFilled reports whether the shortage that a forecast predicts is among the current problems.
+func hasFilled(forecast health.Problem, now []health.Problem) bool {
+	return slices.ContainsFunc(now, func(p health.Problem) bool {
+		isShortage := p.Code == health.VolumeFull || p.Code == health.VolumeOverSize || p.Code == health.ResourcePressure
+		return isForecast(forecast) && isShortage && p.Object == forecast.Object
+	})
+}
+
+func isForecast(p health.Problem) bool {
+	return p.Code == health.VolumeFilling || p.Code == health.NodeDiskFilling
+}
+
+// withoutForecasts replaces the messages that say when a disk will be full. Those of the last process are out of date,
+// but their problems go on, so that a restart causes no notification.
+func withoutForecasts(inherited []health.Problem) []health.Problem {
+	for i, p := range inherited {
+		if isForecast(p) {
+			inherited[i].Message = "it was filling up before the node restarted, and there is no new forecast yet"
+		}
+	}
+	return inherited
 }
 
 // Current returns the result of the last recorded evaluation, which must not be modified.

@@ -165,6 +165,30 @@ func TestRestartEndsNoProblemOfUsage(t *testing.T) {
 	})
 }
 
+func TestRestartRepeatsNoForecast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "problems.json")
+		claim := health.ParseObject("PersistentVolumeClaim a/db")
+		filling := health.Problem{Code: health.VolumeFilling, Severity: health.Warning, Object: claim, Message: "will be full in 5m"}
+		n := startNode(t, file, filling)
+		close(n.ready)
+		n.have(period, filling)
+		n.stop()
+
+		n = startNode(t, file)
+		defer n.stop()
+		close(n.ready)
+		n.have(period)
+		if got := n.Current(); len(got) != 1 || strings.Contains(got[0].Message, "5m") {
+			t.Errorf("before a new forecast: got %v, want the problem without a time", got)
+		}
+		n.have(period, health.Problem{Code: health.VolumeOverSize, Severity: health.Warning, Object: claim})
+		if got := n.Current(); health.Has(got, health.VolumeFilling) {
+			t.Errorf("once the volume is full: got %v", got)
+		}
+	})
+}
+
 func TestOutageEndsNoProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, filepath.Join(t.TempDir(), "problems.json"), crash)
