@@ -259,7 +259,13 @@ func (n *node) addLogs(ctx context.Context, problems []health.Problem) {
 		}
 		if p.Log.Container != "" && readsLeft > 0 {
 			readsLeft--
-			reads.Go(func() { problems[i].Log.Tail = workloads.LogTail(ctx, n.api.admin.CoreV1(), p) })
+			reads.Go(func() {
+				tail := workloads.LogTail(ctx, n.api.admin.CoreV1(), p)
+				if tail == "" && p.Code == health.JobFailed {
+					tail = workloads.RetainedLogTail(ctx, n.kubelet.Exits(), p)
+				}
+				problems[i].Log.Tail = tail
+			})
 		}
 	}
 	reads.Wait()

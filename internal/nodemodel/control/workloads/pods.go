@@ -2,6 +2,8 @@ package workloads
 
 import (
 	"context"
+	"os"
+	"slices"
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
@@ -10,7 +12,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crilog"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 )
 
@@ -77,7 +81,28 @@ func LogTail(ctx context.Context, client corev1.PodsGetter, p health.Problem) st
 	if err != nil {
 		return ""
 	}
-	lines := strings.Split(strings.TrimRight(string(data), "\r\n"), "\n")
+	return excerpt(string(data))
+}
+
+// RetainedLogTail is LogTail for a pod that is gone. exits are those of a node's journal, oldest first.
+func RetainedLogTail(ctx context.Context, exits []journal.Exit, p health.Problem) string {
+	for _, exit := range slices.Backward(exits) {
+		if exit.Namespace != p.Object.Namespace || exit.Pod != p.Pod || exit.Container != p.Log.Container || !exit.Failed() {
+			continue
+		}
+		var log strings.Builder
+		open := func() (*os.File, error) { return os.Open(exit.Path) }
+		if crilog.Read(ctx, crilog.Options{Open: open, Stdout: &log, Stderr: &log, Tail: new(int64(tailLines)), Limit: new(int64(tailBytes))}) != nil {
+			return ""
+		}
+		return excerpt(log.String())
+	}
+	return ""
+}
+
+// excerpt cuts the lines of a log to lineBytes.
+func excerpt(log string) string {
+	lines := strings.Split(strings.TrimRight(log, "\r\n"), "\n")
 	for i, line := range lines {
 		if len(line) > lineBytes {
 			lines[i] = strings.ToValidUTF8(line[:lineBytes], "") + "…"

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/objectref"
 	"github.com/holdfast-dev/holdfast/internal/kube/workload"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/diagnosis"
@@ -59,18 +60,39 @@ func (e *evaluation) jobProblems() []health.Problem {
 			Code: health.JobFailed, Severity: health.Error, Object: owner, Message: outcome.Message, Since: outcome.LastTransitionTime.Time,
 			Hint: "remove the cause; " + e.command("delete", workloads.Ref("Job", job)) + " deletes the Job and its logs, and runs it again if it has a manifest",
 		}
-		if pod := lastPods[objectref.Of(job)]; pod != nil && outcome.Reason != batchv1.JobReasonDeadlineExceeded {
+		pod := lastPods[objectref.Of(job)]
+		exit, hasExit := e.lastExitOf(job)
+		switch {
+		case outcome.Reason == batchv1.JobReasonDeadlineExceeded:
+		case pod != nil:
 			p.Pod = pod.Name
 			p.Message, p.Log = e.failure(pod)
+		case hasExit: // With restartPolicy OnFailure, the controller deletes the pod when the Job fails.
+			p.Pod = exit.Pod
+			p.Message, p.Log = "container "+exit.Container+" "+exit.Cause, health.Log{Container: exit.Container}
 		}
 		p.Message = strings.TrimSpace(fmt.Sprintf("%s (%s)", p.Message, outcome.Reason))
 		if owner.Kind == "CronJob" {
 			p.Message = "the last run failed: " + p.Message
 			p.Hint = "remove the cause; the next successful run ends this problem"
 		}
+		if pod == nil && hasExit {
+			p.Hint = e.logsOfRuns(owner) + ", and " + p.Hint
+		}
 		problems = append(problems, p)
 	}
 	return append(problems, e.retryingJobs(lastPods, affected(problems))...)
+}
+
+// lastExitOf returns the last failure of a Job's containers in the node's journal.
+func (e *evaluation) lastExitOf(job *batchv1.Job) (_ journal.Exit, found bool) {
+	for _, exit := range slices.Backward(e.Exits) {
+		isOfJob := exit.Namespace == job.Namespace && slices.Contains(exit.Owners, journal.Owner{Kind: "Job", Name: job.Name})
+		if isOfJob && exit.Failed() && !exit.Ended.Before(job.CreationTimestamp.Time) {
+			return exit, true
+		}
+	}
+	return journal.Exit{}, false
 }
 
 // failedAttempts is the number of failed pods at which a Job that still retries is reported. With the default

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -96,10 +97,10 @@ func lastEdit(c *batchv1.CronJob) time.Time {
 	return last
 }
 
-// logsOfRuns says where the output of a CronJob's deleted pods is. Only a standalone node retains it.
-func (e *evaluation) logsOfRuns(cronJob health.Object) shellword.Remedy {
+// logsOfRuns says where the output of a Job's or CronJob's deleted pods is. Only a standalone node retains it.
+func (e *evaluation) logsOfRuns(workload health.Object) shellword.Remedy {
 	if !e.isStandalone() {
 		return "to see the cause, raise failedJobsHistoryLimit or ttlSecondsAfterFinished"
 	}
-	return shellword.Remedyf("see %q", shellword.Command("holdfast logs", "cronjob/"+cronJob.Name).Flag("-n", cronJob.Namespace).Flag("--previous"))
+	return shellword.Remedyf("see %q", shellword.Command("holdfast logs", strings.ToLower(workload.Kind)+"/"+workload.Name).Flag("-n", workload.Namespace).Flag("--previous"))
 }
