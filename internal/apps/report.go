@@ -448,6 +448,7 @@ func (a *application) view(f revision.Facts) control.Application {
 		view.Pending = a.source.Settling || (state == revision.Good && a.progress.Applying)
 	}
 	view.Files = sets.List(files)
+	view.Namespaces = namespacesOf(slices.Concat(a.allDocuments(), a.documents(), a.objects))
 	view.DesiredImages = a.desiredImages()
 
 	switch {
@@ -512,6 +513,23 @@ func (a *application) view(f revision.Facts) control.Application {
 	describeObjects(&view, a.objects)
 	view.HostVolumes = a.hostVolumes()
 	return view
+}
+
+// namespacesOf returns [control.Application.Namespaces].
+func namespacesOf(docs []manifest.Document) []string {
+	namespaces := sets.New[string]()
+	for _, d := range docs {
+		switch {
+		case helmchart.IsChart(d):
+			namespaces.Insert(helmchart.Release(d).Namespace)
+		case helmchart.IsDocument(d): // It configures a chart.
+		case d.Key.Group == "" && d.Key.Kind == "Namespace":
+			namespaces.Insert(d.Key.Name)
+		default:
+			namespaces.Insert(d.Key.Namespace)
+		}
+	}
+	return sets.List(namespaces.Delete(""))
 }
 
 // hostVolumes returns the hostPath volumes of the workloads, with their annotations for backups.

@@ -130,7 +130,7 @@ func (s *Server) buildChain(a *api) error {
 		return err
 	}
 
-	if err := configureAuthorization(cfg, a.informers); err != nil {
+	if err := s.configureAuthorization(cfg, a.informers); err != nil {
 		return err
 	}
 	a.authorizer = cfg.Authorization.Authorizer

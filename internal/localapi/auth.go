@@ -46,7 +46,7 @@ func (s *Server) certificateUser(chain []*x509.Certificate) (*authenticator.Resp
 
 // configureAuthorization sets up RBAC. Group system:masters and the controllers of this process may do
 // everything.
-func configureAuthorization(cfg *genericapiserver.Config, f informers.SharedInformerFactory) error {
+func (s *Server) configureAuthorization(cfg *genericapiserver.Config, f informers.SharedInformerFactory) error {
 	roles := f.Rbac().V1()
 	byRole := rbac.New(
 		&rbac.RoleGetter{Lister: roles.Roles().Lister()},
@@ -54,10 +54,12 @@ func configureAuthorization(cfg *genericapiserver.Config, f informers.SharedInfo
 		&rbac.ClusterRoleGetter{Lister: roles.ClusterRoles().Lister()},
 		&rbac.ClusterRoleBindingLister{Lister: roles.ClusterRoleBindings().Lister()},
 	)
+	inNamespaces := namespacePaths{paths: s.paths, rbac: byRole, bindings: roles.RoleBindings().Lister()}
 	authz, err := authzunion.New(
 		authzunion.NamedAuthorizer{AuthorizerName: "masters", Authorizer: authorizerfactory.NewPrivilegedGroups(user.SystemPrivilegedGroup)},
 		authzunion.NamedAuthorizer{AuthorizerName: "components", Authorizer: authorizer.AuthorizerFunc(authorizeComponents)},
 		authzunion.NamedAuthorizer{AuthorizerName: "rbac", Authorizer: byRole},
+		authzunion.NamedAuthorizer{AuthorizerName: "namespace-paths", Authorizer: authorizer.AuthorizerFunc(inNamespaces.authorize)},
 	)
 	if err != nil {
 		return fmt.Errorf("create the authorizer: %w", err)

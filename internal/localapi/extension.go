@@ -38,8 +38,8 @@ func (s *Server) ConnectKubelet(dial utilnet.DialFunc, staticPods claimprotectio
 	s.staticPods = staticPods
 }
 
-// Handle serves a path outside the API groups. RBAC authorizes it as a non-resource URL. It must
-// be called before Run.
+// Handle serves a path outside the API groups, which RBAC authorizes as a non-resource URL. It also serves
+// PATH/NAMESPACE, to the users of that namespace too; see [namespacePaths]. It must be called before Run.
 func (s *Server) Handle(path string, h http.Handler) {
 	if s.paths == nil {
 		s.paths = map[string]http.Handler{}
@@ -47,11 +47,11 @@ func (s *Server) Handle(path string, h http.Handler) {
 	s.paths[path] = h
 }
 
-// MayReadLogs reports whether the user of a request may read the logs of all pods. ctx is that of a request for a
-// path of [Server.Handle].
-func (s *Server) MayReadLogs(ctx context.Context) bool {
+// MayReadLogs reports whether the user of a request may read the logs of a namespace, or with "" those of all pods.
+// ctx is that of a request for a path of [Server.Handle].
+func (s *Server) MayReadLogs(ctx context.Context, namespace string) bool {
 	u, _ := request.UserFrom(ctx) // Authentication has rejected a request without a user.
-	logs := authorizer.AttributesRecord{User: u, Verb: "get", Resource: "pods", Subresource: "log", ResourceRequest: true}
+	logs := authorizer.AttributesRecord{User: u, Verb: "get", Namespace: namespace, Resource: "pods", Subresource: "log", ResourceRequest: true}
 	decision, _, _ := s.api.Load().authorizer.Authorize(ctx, logs) // RBAC's errors are about missing roles, which allow nothing.
 	return decision == authorizer.DecisionAllow
 }

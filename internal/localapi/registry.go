@@ -152,6 +152,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 
 	for path, h := range s.paths {
 		server.Handler.NonGoRestfulMux.Handle(path, h)
+		server.Handler.NonGoRestfulMux.UnlistedHandlePrefix(path+"/", h)
 	}
 	if err := s.tokens.installDiscovery(server); err != nil {
 		return err

@@ -176,12 +176,15 @@ func (a *agent) runNode(running context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus, control.RemoteHandler(control.ServerConfig{
-		Report:          func(ctx context.Context) control.Report { return a.report(ctx, running, n.api.MayReadLogs(ctx)) },
+	n.api.Handle(statusapi.Path, statusapi.Handler(statusapi.Config{
+		Status:          n.apiStatus,
+		Report:          func(ctx context.Context, withLogs bool) control.Report { return a.report(ctx, running, withLogs) },
+		Outline:         n.outline,
+		MayReadLogs:     n.api.MayReadLogs,
 		Downloads:       a.downloads,
 		Applications:    a.applications,
 		FetchRepository: a.fetchRepository,
-	})))
+	}))
 	a.node.Store(n)
 	return n.run(running)
 }

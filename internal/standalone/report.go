@@ -94,6 +94,14 @@ func (n *node) report(ctx context.Context) control.Report {
 	return r
 }
 
+// outline implements the field of that name in [statusapi.Config].
+func (n *node) outline() control.Report {
+	r := n.baseReport()
+	r.Applications = n.sources.apps.Applications()
+	r.Sources = n.sources.describe(n.api.Address())
+	return r
+}
+
 // hostWarnings returns the current warnings and errors of "holdfast doctor", which checks the host.
 func (e *environment) hostWarnings() []health.Problem {
 	host := doctor.ReadFiles(inspect.HostConfig(e.cfg), time.Now())
@@ -180,8 +188,8 @@ func (n *node) fullReport(ctx context.Context, withLogs bool) control.Report {
 }
 
 // apiStatus returns the report for the dashboard. The dashboard polls, so the cached results of admission are kept.
-func (n *node) apiStatus(ctx context.Context) statusapi.Status {
-	r := n.evaluatedReport(ctx, n.api.MayReadLogs(ctx))
+func (n *node) apiStatus(ctx context.Context, withLogs bool) statusapi.Status {
+	r := n.evaluatedReport(ctx, withLogs)
 	var disks []lifecycle.Status
 	if r.Ready {
 		disks = n.storage.provisioner.Entries()

@@ -66,6 +66,8 @@ func testUpgrade(t *testing.T, identity string) {
 	token := strings.TrimSpace(n.kubectl("create", "token", "robot", "--duration=24h"))
 	file := filepath.Join(t.TempDir(), "node.tar.gz")
 	old("backup " + file)
+	account := filepath.Join(t.TempDir(), "ci.kubeconfig")
+	old("kubeconfig --user ci --namespace default --server " + n.report().API + " --file " + account)
 
 	hasEverything := func() {
 		t.Helper()
@@ -81,6 +83,7 @@ func testUpgrade(t *testing.T, identity string) {
 	n.stopAgent()
 	n.up()
 	hasEverything()
+	n.awaitOutput("status --kubeconfig "+account, "status of namespace default", "chart")
 	n.startOn("local-path", "later") // by now the new agent has synced the old pods too
 	for pod, id := range ids {
 		if got := n.running(pod).Status.ContainerStatuses[0]; got.ContainerID != id || got.RestartCount != 0 {

@@ -2,7 +2,10 @@
 
 package e2e
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 func server(name, container, pod string) string {
 	return demoWorkload("Deployment", name, recreate, demoImage, "serve", container, pod)
@@ -60,3 +63,8 @@ func hostData(dir string) string { return "volumes: [{name: data, hostPath: {pat
 
 // atOnce spares the revisions of an application the minute of their trial.
 func atOnce(docs string) string { return annotated(docs, `holdfast.dev/wait: "false"`) }
+
+// inNamespace puts the documents of helpers such as demoWorkload into a namespace.
+func inNamespace(namespace, docs string) string {
+	return strings.ReplaceAll(docs, "metadata: {name:", "metadata: {namespace: "+namespace+", name:")
+}

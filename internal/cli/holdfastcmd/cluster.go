@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strings"
@@ -86,6 +87,15 @@ func (f *clusterFlags) load(g *global) (*rest.Config, clientcmd.ClientConfig, er
 		return nil, nil, fmt.Errorf("kubeconfig: %w", kubeconfigfile.Explain(err, rules.GetLoadingPrecedence()...))
 	}
 	return config, loader, nil
+}
+
+// contextNamespace returns the namespace that the selected context names, or "". loader is a result of load.
+func (f *clusterFlags) contextNamespace(loader clientcmd.ClientConfig) string {
+	kubeconfig, _ := loader.RawConfig() // It is loaded already.
+	if current := kubeconfig.Contexts[cmp.Or(f.context, kubeconfig.CurrentContext)]; current != nil {
+		return current.Namespace
+	}
+	return ""
 }
 
 // checkAPI returns an error if this user cannot use the API of this host's node.

@@ -45,8 +45,9 @@ func noLocalNode(err error) error {
 }
 
 // connectRemote returns a client of the node that the flags select. A node that cannot be reached counts as not running.
+// A user who may not read the whole node's status gets that of the namespace of the kubeconfig's context.
 func connectRemote(ctx context.Context, g *global) (*control.Client, error) {
-	config, _, err := g.remote.config(g)
+	config, loader, err := g.remote.load(g)
 	if err != nil {
 		return nil, err
 	}
@@ -56,14 +57,21 @@ func connectRemote(ctx context.Context, g *global) (*control.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the API client: %w", err)
 	}
-	client := control.NewRemoteClient(func(ctx context.Context, request string) (io.ReadCloser, error) {
-		return api.RESTClient().Get().AbsPath(statusapi.Path).Param(control.RemoteParam, request).Stream(ctx)
-	})
+	clientOf := func(namespace string) *control.Client {
+		return control.NewRemoteClient(func(ctx context.Context, request string) (io.ReadCloser, error) {
+			return api.RESTClient().Get().AbsPath(statusapi.PathOf(namespace)).Param(control.RemoteParam, request).Stream(ctx)
+		})
+	}
 
 	// "holdfast wait" repeats failed requests until its timeout, so the cheapest request checks the access first.
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
+	client := clientOf("")
 	_, err = client.Downloads(ctx)
+	if namespace := g.remote.contextNamespace(loader); apierrors.IsForbidden(err) && namespace != "" {
+		client = clientOf(namespace)
+		_, err = client.Downloads(ctx)
+	}
 	failure, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case err == nil:

@@ -36,6 +36,8 @@ a node that has more than 16.
 With a name, it shows the details of that application, and only its errors count.
 The name of a workload or pod stands for its application.
 
+With the kubeconfig of an account for one namespace, it shows that namespace.
+
 The exit code is 0 if the node is ready and has no errors, 4 if it is not ready
 or has errors, and 3 if it is not running.`,
 		Example: `  holdfast status
@@ -59,7 +61,7 @@ or has errors, and 3 if it is not running.`,
 			if ready {
 				return checkReadiness(report)
 			}
-			if past && report.PID != 0 {
+			if past && report.IsRunning() {
 				return nodeview.PrintPast(cmd.OutOrStdout(), report, format, time.Now())
 			}
 
@@ -70,7 +72,7 @@ or has errors, and 3 if it is not running.`,
 			noteRootDir(cmd, in, format, slices.Concat(report.Problems, report.Warnings))
 
 			switch {
-			case report.PID == 0:
+			case !report.IsRunning():
 				return &exitError{code: exitNotRunning}
 			case len(report.Problems) > 0 || !report.Ready:
 				return &exitError{code: exitProblems}
@@ -138,7 +140,7 @@ func showApplication(cmd *cobra.Command, in *instance.Instance, r *control.Repor
 
 func checkReadiness(r *control.Report) error {
 	switch {
-	case r.PID == 0:
+	case !r.IsRunning():
 		return &exitError{exitNotRunning, errors.New("the node is not running")}
 	case !r.Ready:
 		return &exitError{exitProblems, errors.New(`the node is not ready: see "holdfast status"`)}

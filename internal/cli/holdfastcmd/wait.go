@@ -28,6 +28,10 @@ pod's data is a failure. Without a name, stopped and paused applications are lef
 out, and any invalid manifest is a failure. The name of a workload or pod stands
 for its application.
 
+A workload that belongs to no application, such as one from kubectl or Helm, is
+awaited until its rollout has finished, or until the Job has ended. Without a
+name, an account for one namespace awaits its applications and all such workloads.
+
 While an application waits for an image, the command prints the progress of the
 download. The default timeout does not run while bytes arrive; a --timeout that
 you set does.
@@ -76,7 +80,7 @@ func (w *waiter) run(ctx context.Context, timeout time.Duration, out io.Writer, 
 	if format == cli.JSON || format == cli.YAML {
 		apps = result.apps
 	}
-	if err := nodeview.PrintOutcomes(out, apps, result.problems, format, time.Now()); err != nil {
+	if err := nodeview.PrintOutcomes(out, apps, result.workloads, result.problems, format, time.Now()); err != nil {
 		return err
 	}
 	for _, p := range result.outdated {

@@ -45,6 +45,8 @@ type waiter struct {
 	// fixedTimeout is set if the timeout runs during downloads too. Otherwise it begins again while bytes arrive.
 	fixedTimeout bool
 
+	// workloads are the named workloads that belong to no application. The first poll moves them here from names.
+	workloads []health.Object
 	// awaited are the applications that the last poll has selected.
 	awaited  atomic.Pointer[[]control.Application]
 	accepted bool // the node has accepted commit
@@ -63,7 +65,9 @@ type outcome struct {
 	failed   bool
 	// apps are as the node reports them, and shown have the states that "holdfast status" shows.
 	apps, shown []control.Application
-	problems    []health.Problem
+	// workloads are the awaited ones that belong to no application.
+	workloads []control.Workload
+	problems  []health.Problem
 	// outdated are the warnings about pods that have not loaded a change of their configuration.
 	outdated []health.Problem
 }
@@ -131,6 +135,8 @@ func (w *waiter) awaitChange(ctx context.Context, o outcome) {
 		retry.Sleep(ctx, outcomeInterval)
 	}
 }
+
+func (w *waiter) isNamed() bool { return len(w.names) > 0 || len(w.workloads) > 0 }
 
 func (w *waiter) awaitsCommit() bool { return w.commit != "" && !w.accepted }
 
@@ -248,7 +254,7 @@ func rejectionProblems(c *control.Commit) []health.Problem {
 // selected returns the applications that are awaited.
 func (w *waiter) selected(ctx context.Context, apps []control.Application) ([]control.Application, error) {
 	switch {
-	case len(w.names) > 0:
+	case w.isNamed():
 		return w.named(ctx, apps)
 	case w.commit != "":
 		return appstatus.InSource(apps, control.SourceGit), nil
@@ -267,6 +273,12 @@ func (w *waiter) named(ctx context.Context, apps []control.Application) ([]contr
 		if err != nil {
 			return nil, err
 		}
+		if target.Application == nil && target.Workload.Kind != "Pod" {
+			if !slices.Contains(w.workloads, target.Workload) {
+				w.workloads = append(w.workloads, target.Workload)
+			}
+			continue
+		}
 		app, err := target.Owner()
 		if err != nil {
 			return nil, err
@@ -283,26 +295,26 @@ func (w *waiter) named(ctx context.Context, apps []control.Application) ([]contr
 // evaluate returns the outcome of applications whose changes have ended.
 func (w *waiter) evaluate(report *control.Report, apps []control.Application) outcome {
 	o := outcome{apps: apps, shown: appstatus.AsShown(report, apps)}
-	if len(w.names) == 0 {
+	if !w.isNamed() {
 		o.problems = w.sourceProblems(report)
 		o.failed = len(o.problems) > 0
 	}
 
-	var unready []string
+	unready := w.evaluateWorkloads(report, &o)
 	for _, app := range apps {
 		details := appstatus.Of(report, app)
 		o.outdated = append(o.outdated, withCode(details.Warnings, health.ConfigOutdated)...)
 		dataWaits := withCode(slices.Concat(details.Problems, details.Warnings, details.Silenced), health.DataInUse)
 		switch {
 		case appstatus.Suspended(app):
-			o.failed = o.failed || len(w.names) > 0
+			o.failed = o.failed || w.isNamed()
 		case appstatus.ChangeFailed(app):
 			o.failed = true
 			o.problems = health.Merge(details.Problems, o.problems)
-		case len(w.names) > 0 && len(dataWaits) > 0: // The pod will not become ready, whatever the severity.
+		case w.isNamed() && len(dataWaits) > 0: // The pod will not become ready, whatever the severity.
 			o.failed = true
 			o.problems = health.Merge(details.Problems, dataWaits, o.problems)
-		case len(w.names) > 0 && len(details.Unready()) > 0:
+		case w.isNamed() && len(details.Unready()) > 0:
 			for _, workload := range details.Unready() {
 				unready = append(unready, workload.String()+" is not ready")
 			}
@@ -320,6 +332,41 @@ func (w *waiter) evaluate(report *control.Report, apps []control.Application) ou
 		o.pending = brief.List(unready, "; ")
 	}
 	return o
+}
+
+// evaluateWorkloads adds the awaited workloads that belong to no application to an outcome, and describes those that
+// are not ready. Such a workload has no trial, and its error may be that of a pod that is being replaced, so only a
+// failed Job is a failure.
+func (w *waiter) evaluateWorkloads(report *control.Report, o *outcome) (unready []string) {
+	awaited := slices.Clone(w.workloads)
+	if report.Namespace != "" && !w.isNamed() && w.commit == "" { // A limited account deploys with kubectl or Helm.
+		unowned, _, _ := appstatus.Unowned(report)
+		for _, workload := range unowned {
+			if workload.Kind != "CronJob" {
+				awaited = append(awaited, workload.Object())
+			}
+		}
+	}
+
+	for _, object := range awaited {
+		i := slices.IndexFunc(report.Workloads, func(workload control.Workload) bool { return workload.Object() == object })
+		if i < 0 {
+			unready = append(unready, object.String()+" does not exist")
+			continue
+		}
+		workload := report.Workloads[i]
+		o.workloads = append(o.workloads, workload)
+		switch workload.State {
+		case control.WorkloadReady, control.WorkloadComplete, control.WorkloadPaused:
+		case control.WorkloadFailed:
+			o.failed = true
+			isOfOther := func(p health.Problem) bool { return p.Object != object }
+			o.problems = health.Merge(o.problems, slices.DeleteFunc(slices.Clone(report.Problems), isOfOther))
+		default:
+			unready = append(unready, strings.TrimSuffix(object.String()+" is not ready: "+workload.Message, ": "))
+		}
+	}
+	return unready
 }
 
 func withCode(problems []health.Problem, code health.Code) []health.Problem {

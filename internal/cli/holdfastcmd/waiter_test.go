@@ -167,6 +167,37 @@ func TestWait(t *testing.T) {
 	}
 }
 
+func TestWaitForWorkloadsWithoutAnApplication(t *testing.T) {
+	at := func(namespace string, state control.WorkloadState) *control.Report {
+		return &control.Report{Namespace: namespace, Workloads: []control.Workload{
+			{Kind: "Deployment", Namespace: "a", Name: "api", State: state},
+			{Kind: "CronJob", Namespace: "a", Name: "nightly", State: control.WorkloadFailed},
+		}}
+	}
+	for _, test := range []struct {
+		name, args string
+		states     []*control.Report
+		want       int
+	}{
+		{"a rollout replaces a failing pod", "api", []*control.Report{at("", control.WorkloadFailing), at("", control.WorkloadReady)}, 0},
+		{"never ready", "api", []*control.Report{at("", control.WorkloadProgressing)}, exitTimeout},
+		{"deleted", "api", []*control.Report{at("", control.WorkloadProgressing), {}}, exitTimeout},
+		{"failed", "cronjob/nightly", []*control.Report{at("", control.WorkloadReady)}, exitProblems},
+		{"all of a namespace", "", []*control.Report{at("a", control.WorkloadProgressing), at("a", control.WorkloadReady)}, 0},
+		{"all of a namespace, never ready", "", []*control.Report{at("a", control.WorkloadProgressing)}, exitTimeout},
+		{"the owner waits only for applications", "", []*control.Report{at("", control.WorkloadProgressing)}, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &waiter{node: &scriptedNode{began: time.Now(), states: test.states}, names: strings.Fields(test.args), progress: t.Output()}
+				if err := w.run(t.Context(), 5*time.Minute, t.Output(), ""); exitCode(err) != test.want {
+					t.Errorf("got %v, want the exit code %d", err, test.want)
+				}
+			})
+		})
+	}
+}
+
 func TestWaitForAPodThatWaitsForData(t *testing.T) {
 	web := health.ParseObject("Deployment a/web")
 	// at returns a node whose pod waits for data with a severity, or runs if that is empty.

@@ -229,12 +229,13 @@ func PrintUpdates(w io.Writer, updates []Update, format cli.Format) error {
 	return grid.Flush()
 }
 
-// PrintOutcomes writes the state of each application, and the problems that explain a failure.
-func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Problem, format cli.Format, now time.Time) error {
+// PrintOutcomes writes the state of each application and workload, and the problems that explain a failure.
+func PrintOutcomes(w io.Writer, apps []control.Application, workloads []control.Workload, problems []health.Problem, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, struct {
 		Applications []control.Application `json:"applications"`
+		Workloads    []control.Workload    `json:"workloads,omitempty"`
 		Problems     []health.Problem      `json:"faults"`
-	}{append([]control.Application{}, apps...), append([]health.Problem{}, problems...)}); done {
+	}{append([]control.Application{}, apps...), workloads, append([]health.Problem{}, problems...)}); done {
 		return err
 	}
 	width := cli.Width(w)
@@ -254,6 +255,9 @@ func PrintOutcomes(w io.Writer, apps []control.Application, problems []health.Pr
 		fmt.Fprintln(w, cli.Wrap(outcomeLine(app), "  ", width))
 	}
 	printGood(w, good)
+	for _, workload := range workloads {
+		fmt.Fprintf(w, "%s is %s\n", workload.Object(), workload.State)
+	}
 	printStoppedWorkloads(w, apps, width)
 	printMerges(w, apps, now.Add(-mergeNotice), width, now)
 	printProblems(w, "Problems:", problems, format, width, now)

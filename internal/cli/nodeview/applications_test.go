@@ -113,7 +113,7 @@ func TestOutcomeStatesACauseOnce(t *testing.T) {
 		"a problem of another":         {{Object: control.ApplicationObject("blog"), Message: "db crashes"}},
 	} {
 		var out strings.Builder
-		if err := nodeview.PrintOutcomes(&out, apps, problems, cli.Table, now); err != nil {
+		if err := nodeview.PrintOutcomes(&out, apps, nil, problems, cli.Table, now); err != nil {
 			t.Fatal(err)
 		}
 		if strings.Count(out.String(), cause) != 1 {

@@ -44,7 +44,7 @@ func TestManyApplicationsAreCounted(t *testing.T) {
 		},
 		"wait": {
 			func(w io.Writer, f cli.Format) error {
-				return nodeview.PrintOutcomes(w, report.Applications, nil, f, time.Now())
+				return nodeview.PrintOutcomes(w, report.Applications, nil, nil, f, time.Now())
 			},
 			[]string{"app29 is Paused at revision 1\nGood: 29 applications"},
 		},

@@ -50,7 +50,7 @@ func TestNoFieldReachesTheTerminalRaw(t *testing.T) {
 			return nodeview.PrintApplication(w, colored[appstatus.Details](), cli.Wide, time.Now())
 		},
 		"wait": func(w io.Writer) error {
-			return nodeview.PrintOutcomes(w, colored[[]control.Application](), colored[[]health.Problem](), cli.Wide, time.Now())
+			return nodeview.PrintOutcomes(w, colored[[]control.Application](), colored[[]control.Workload](), colored[[]health.Problem](), cli.Wide, time.Now())
 		},
 		"history": func(w io.Writer) error {
 			return nodeview.PrintHistory(w, colored[control.Application](), cli.Wide, time.Now())

@@ -29,7 +29,11 @@ func PrintRepository(w io.Writer, s control.Source, apps []control.Application, 
 // printRevisions writes which commit of a repository is accepted with what outcome, and which is rejected.
 func printRevisions(w io.Writer, s control.Source, apps []control.Application, now time.Time) {
 	r := s.Repository
-	fmt.Fprintf(w, "Repository    %s, ref %s, paths %s\n", cli.Visible(s.Place), cli.Visible(r.Ref), cli.Visible(strings.Join(r.Paths, " ")))
+	if s.Place == "" { // The report is that of a namespace.
+		fmt.Fprintf(w, "Repository    ref %s\n", cli.Visible(r.Ref))
+	} else {
+		fmt.Fprintf(w, "Repository    %s, ref %s, paths %s\n", cli.Visible(s.Place), cli.Visible(r.Ref), cli.Visible(strings.Join(r.Paths, " ")))
+	}
 	if r.Applied == nil {
 		fmt.Fprintln(w, "Accepted      no commit")
 	} else {

@@ -24,6 +24,10 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	rowWidth := tableWidth(w, format)
 	w = cli.Escape(w)
 	switch {
+	case r.Namespace != "" && r.Ready:
+		fmt.Fprintf(w, "Node %s is ready. This is the status of namespace %s.\n", r.Node, r.Namespace)
+	case r.Namespace != "":
+		fmt.Fprintf(w, "Node %s is not ready. This is the status of namespace %s.\n", r.Node, r.Namespace)
 	case r.PID == 0:
 		fmt.Fprintf(w, "Node %s is not running (root directory %s).\n", r.Node, r.RootDir)
 	case r.Stopping:
@@ -33,7 +37,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	default:
 		fmt.Fprintf(w, "Node %s is not ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	}
-	if format == cli.Wide {
+	if format == cli.Wide && r.Namespace == "" {
 		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
@@ -110,6 +114,9 @@ func printSections(w io.Writer, width int, sections []section) error {
 }
 
 func printBackups(w io.Writer, b *control.Backups, now time.Time) error {
+	if b.Repository == "" {
+		return printVolumeBackups(w, b.Volumes, now)
+	}
 	node := control.VolumeBackup{Name: "the node", Last: b.Last, Mode: "in " + b.Repository + ", last checked " + ago(b.Checked, now)}
 	if b.Running {
 		node.Mode = "running; " + node.Mode

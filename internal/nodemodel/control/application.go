@@ -47,6 +47,8 @@ type Application struct {
 	LastGood int `json:"lastGood,omitempty"`
 	// Files are named as in problems.
 	Files []string `json:"files"`
+	// Namespaces are those in which it has objects, or which it defines. A HelmChart counts in that of its release.
+	Namespaces []string `json:"namespaces,omitempty"`
 	// DesiredImages are the images that the files name, which the applied revision may lack. Those of a chart
 	// are known only if it was rolled back.
 	DesiredImages []string `json:"desiredImages,omitempty"`

@@ -58,6 +58,9 @@ type Report struct {
 	Images      []Image          `json:"images"`
 	Problems    []health.Problem `json:"faults"`
 
+	// Namespace is set in the report of one namespace, which omits what describes the host.
+	Namespace string `json:"namespace,omitempty"`
+
 	Applications []Application `json:"applications,omitempty"`
 	Downloads    Downloads     `json:"downloads,omitempty"`
 
@@ -71,9 +74,12 @@ type Report struct {
 	Backups      *Backups         `json:"backups,omitempty"`      // nil unless backups are scheduled
 }
 
+// IsRunning reports whether the node runs. The report of a namespace has no PID, but only a running node serves it.
+func (r *Report) IsRunning() bool { return r.PID != 0 || r.Namespace != "" }
+
 // Backups describes the scheduled backups of a node.
 type Backups struct {
-	Repository string         `json:"repository"`
+	Repository string         `json:"repository"`       // empty in the report of a namespace, which has only Volumes
 	Last       time.Time      `json:"last,omitzero"`    // the last good backup of the node's state
 	Checked    time.Time      `json:"checked,omitzero"` // the last check that has passed
 	Running    bool           `json:"running,omitempty"`

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -53,6 +54,14 @@ type SourceObject struct {
 	// source's problems names that pod.
 	LeftOut bool `json:"leftOut,omitempty"`
 }
+
+// Object returns the object as problems name it.
+func (o SourceObject) Object() health.Object {
+	return health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
+}
+
+// File returns the file of Place, or "" if the object has no place.
+func (o SourceObject) File() string { return o.Place[:max(strings.LastIndex(o.Place, ":"), 0)] }
 
 // An IgnoredFile is a file that was not read as a manifest.
 type IgnoredFile struct {

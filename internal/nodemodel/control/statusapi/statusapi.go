@@ -1,12 +1,13 @@
 // Package statusapi serves, through the embedded API, the state of a standalone node that no API
 // object has: its problems, sources and disks. Unlike the control socket, it is read-only and
 // subject to RBAC, so the dashboard, "holdfast status", "wait" and "history" need only a kubeconfig.
+//
+// Each namespace has a status of its own, for limited accounts and for a dashboard of that namespace. [InNamespace]
+// is the one rule for what it contains.
 package statusapi
 
 import (
-	"context"
-	"encoding/json"
-	"net/http"
+	"path"
 	"slices"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
@@ -15,8 +16,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// Path is the non-resource URL of the Status.
+// Path is the non-resource URL of the whole node's Status.
 const Path = "/holdfast/status"
+
+// PathOf returns the non-resource URL of a namespace's Status, or with "" that of the whole node.
+func PathOf(namespace string) string { return path.Join(Path, namespace) }
 
 // Status is the response at Path: the report that "holdfast status" prints, and what the dashboard shows in addition.
 type Status struct {
@@ -47,19 +51,4 @@ func New(r control.Report, disks []lifecycle.Status, read func(dir, file string)
 	r.Problems = withLines(r.Problems)
 	r.Warnings = withLines(r.Warnings)
 	return Status{Report: r, Summaries: appstatus.Summarize(&r), Disks: disks}
-}
-
-// Handler serves the Status that get returns, and passes the requests of commands to a [control.RemoteHandler].
-// Both are at Path, so that one permission covers them.
-func Handler(get func(context.Context) Status, commands http.Handler) http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+Path, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has(control.RemoteParam) {
-			commands.ServeHTTP(w, r)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(get(r.Context())) // fails only if the client has disconnected
-	})
-	return mux
 }
