@@ -57,14 +57,11 @@ func TestDashboardAgreesWithStatus(t *testing.T) {
 		`i=0; while test $i != 400; do i=$((i+1)); echo "line $i."; done; while true; do test -e /data/more && echo more && exec sleep 100000; sleep 1; done`))
 	// These are written now, so that their trials overlap.
 	n.write("web.yaml", server("web", readiness, ""))
-	inShop := func(docs string) string {
-		return strings.ReplaceAll(docs, "metadata: {name:", "metadata: {namespace: shop, name:")
-	}
 	withClaim := func(app string) string {
 		return demoWorkload("Deployment", app, "", demoImage, "serve", mountsData, mountsClaim(app+"-data")) + claimOf(app+"-data", "1Mi")
 	}
 	n.write("payroll.yaml", withClaim("payroll"))
-	n.write("cart.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"+inShop(withClaim("cart")))
+	n.write("cart.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"+inNamespace("shop", withClaim("cart")))
 
 	dashboard := browser.StartDashboard(t, holdfastBin, "--root-dir", n.root, "dashboard")
 	tab := browser.Start(t)
@@ -120,8 +117,8 @@ func TestDashboardAgreesWithStatus(t *testing.T) {
 			open(dashboard.URL + path)
 			tab.Shows(t, "shortage, ", "container main ran out of memory, 2 times")
 			for _, marks := range chartMarks(t, tab) {
-				if strings.Count(strings.Join(marks, "\n"), "ran out of memory") != 2 || len(marks) != 2 {
-					t.Errorf("%s has the marks %q, want both kills", path, marks)
+				if strings.Count(strings.Join(marks, "\n"), "ran out of memory") != 2 || len(marks) != 2 || strings.Contains(marks[0], "times") {
+					t.Errorf("%s has the marks %q, want each kill once", path, marks)
 				}
 			}
 			inspectPage(t, tab, "oom-"+strings.Split(path, "/")[0])
@@ -173,7 +170,7 @@ func TestDashboardAgreesWithStatus(t *testing.T) {
 		tab.Shows(t, "not authorized to read pods")
 
 		open(browser.StartDashboard(t, holdfastBin, "dashboard", "--kubeconfig", kubeconfig).URL)
-		tab.Shows(t, "namespace shop", "cart Deployment in shop 1/1")
+		tab.Shows(t, "namespace shop", "cart Good 1/1")
 		pageHides(t, tab, "not authorized to read pods", "not authorized to read workloads")
 		inspectPage(t, tab, "context")
 

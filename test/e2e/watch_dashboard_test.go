@@ -101,7 +101,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 			t.Errorf("URL and focused field after filtering: %q", got)
 		}
 		open("pods/default/crash-edge-1")
-		tab.Shows(t, "exited with code 1", "holdfast logs pod/crash-edge-1", "exit code 1,", "Pulled", "BackOff", "demo: open /"+markup)
+		tab.Shows(t, "exited with code 1", "holdfast --root-dir "+n.root+" logs pod/crash-edge-1", "exit code 1,", "Pulled", "BackOff", "demo: open /"+markup)
 		inspect("pod")
 	})
 
@@ -134,7 +134,7 @@ disks: {storageClassMap: {ssd: {hostDir: %s}}}
 		n.holdfast("kubeconfig", "--user", "viewer", "--namespace", "default", "--server", "127.0.0.1", "--file", kubeconfig)
 		limited := browser.StartDashboard(t, holdfastBin, "dashboard", "--kubeconfig", kubeconfig, "--namespace", "default")
 		tab.Open(t, limited.URL)
-		tab.Shows(t, "not authorized to read nodes", "not authorized to read a standalone node's problems", "Pod default/crash-edge-1", "Claim default/db")
+		tab.Shows(t, "not authorized to read nodes", "Pod default/crash-edge-1", "Claim default/db")
 		if strings.Contains(tab.Text(t), "imag:") {
 			t.Error("a viewer sees a manifest")
 		}

@@ -17,7 +17,8 @@ import (
 type applicationRow struct {
 	appstatus.Summary
 	Status state
-	Links  []link
+	// Parts link to the workloads and static pods, and Links to the addresses.
+	Parts, Links []link
 	// IsInternal is set if the addresses work only inside the cluster. A phone has no space for those.
 	IsInternal bool
 }
@@ -33,7 +34,12 @@ func applicationRows(status *statusapi.Status, objects *workloads.Objects) []app
 	for _, app := range status.Summaries {
 		row := applicationRow{Summary: app, Status: state{applicationLevel(app.RowState()), app.RowState()}}
 		row.IsInternal = len(app.Addresses) > 0 && isInternal(app.Addresses[0], objects.Services) // A summary never mixes both kinds.
-		row.Workloads = filter(app.Workloads, existing.Has)                                       // A stopped workload has no page to link to.
+		for _, w := range filter(app.Workloads, existing.Has) {                                   // A stopped workload has no page to link to.
+			row.Parts = append(row.Parts, link{w.Name, workloadURL(w.Kind, w.Namespace, w.Name)})
+		}
+		for _, pod := range app.StaticPods {
+			row.Parts = append(row.Parts, link{pod.Name, podURL(pod.Namespace, pod.Name)})
+		}
 		for _, address := range app.Addresses {
 			row.Links = append(row.Links, link{Text: address, URL: urls(address)})
 		}
@@ -48,8 +54,8 @@ func filterApplications(rows []applicationRow, text string) []applicationRow {
 	text = strings.ToLower(strings.TrimSpace(text))
 	return slices.DeleteFunc(slices.Clone(rows), func(row applicationRow) bool {
 		words := append([]string{row.Name}, row.Addresses...)
-		for _, w := range row.Workloads {
-			words = append(words, w.Name)
+		for _, part := range row.Parts {
+			words = append(words, part.Text)
 		}
 		return !slices.ContainsFunc(words, func(word string) bool { return strings.Contains(strings.ToLower(word), text) })
 	})

@@ -51,6 +51,8 @@ func (c *cluster) claimDetail(ctx context.Context, p *page) any {
 	if backups := r.Backups; backups != nil {
 		if i := slices.IndexFunc(backups.Volumes, func(v control.VolumeBackup) bool { return v.Name == namespace+"/"+name }); i >= 0 {
 			d.Backup = &backups.Volumes[i]
+			isOfAllBackups := func(q health.Problem) bool { return q.Object.Kind == "Host" && q.Field == "" }
+			d.Problems = append(d.Problems, filter(backupProblems(r), isOfAllBackups)...)
 		}
 	}
 

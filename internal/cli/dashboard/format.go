@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/remedytext"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/lib/units"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
@@ -64,12 +65,14 @@ func (b *bar) sortKey() int {
 	return b.Percent
 }
 
-func templateFuncs() template.FuncMap {
+// templateFuncs returns the functions of the templates. node is [Config.Node].
+func templateFuncs(node *instance.Instance) template.FuncMap {
 	return template.FuncMap{
 		"age":         func(t time.Time) string { return cli.Age(t, time.Now()) },
 		"bytes":       formatBytes,
 		"clock":       formatClock,
 		"logText":     logText,
+		"hasLogFiles": func() bool { return node != nil },
 		"zone":        func() string { return time.Now().Format("MST") },
 		"claimURL":    claimURL,
 		"podURL":      podURL,
@@ -78,11 +81,22 @@ func templateFuncs() template.FuncMap {
 		"level":       problemLevel,
 		"isAboutHost": isAboutHost,
 		"subject":     problemSubject,
-		"splitRemedy": func(r shellword.Remedy) []remedytext.Part { return remedytext.Split(string(r)) },
-		"remedyLines": func(r shellword.Remedy) []remedytext.Part { return remedytext.Lines(string(r)) },
+		"splitRemedy": func(r shellword.Remedy) []remedytext.Part { return directAt(node, remedytext.Split(string(r))) },
+		"remedyLines": func(r shellword.Remedy) []remedytext.Part { return directAt(node, remedytext.Lines(string(r))) },
 		"plural":      plural,
 		"visible":     cli.Visible,
 	}
+}
+
+// directAt makes the commands of a remedy act on a node, whatever its root directory. node may be nil.
+func directAt(node *instance.Instance, parts []remedytext.Part) []remedytext.Part {
+	for i, part := range parts {
+		program, args, _ := strings.Cut(part.Text, " ")
+		if node != nil && part.IsCommand && program == "holdfast" && !strings.Contains(args, "--root-dir ") {
+			parts[i].Text = node.Holdfast().String() + " " + args
+		}
+	}
+	return parts
 }
 
 // logText makes the output of a container safe to show.

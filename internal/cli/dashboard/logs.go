@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/podlogs"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/journal"
 )
 
 const (
@@ -39,6 +40,8 @@ type logPanel struct {
 	// Stream is the URL of the log's event stream. It has a query, to which a search or a download adds a parameter.
 	Stream  string
 	Choices []logChoice
+	// Search is the text in the search field, which the page's URL keeps in the parameter "search".
+	Search string
 }
 
 // A logChoice is a link that switches the panel to another container or run.
@@ -53,6 +56,7 @@ func podLog(p *page, pod *v1.Pod, rows []containerRow) logPanel {
 	selected := logContainer(pod, rows, p.Param("container"))
 	previous := p.Param("run") == "previous"
 	l := logPanel{Title: selected, Stream: "logs/" + url.PathEscape(pod.Namespace) + "/" + url.PathEscape(pod.Name) + "/" + url.PathEscape(selected) + "?"}
+	l.Search = p.Param("search")
 	addChoice := func(text string, current bool, pairs ...string) {
 		l.Choices = append(l.Choices, logChoice{link{text, p.With(pairs...) + "#logs"}, current})
 	}
@@ -100,78 +104,106 @@ type logEvent struct {
 	End bool `json:"end,omitempty"`
 }
 
+// A logRequest selects the log of a pod or workload.
+type logRequest struct {
+	podlogs.Config
+	// hasExit reports whether an exit in the node's journal is that of one of the pods, which may be gone.
+	hasExit func(journal.Exit) bool
+	// source returns the name that precedes a line, or "".
+	source func(podlogs.Line) string
+}
+
 func (s *Server) servePodLog(w http.ResponseWriter, r *http.Request) {
-	cfg := podlogs.Config{
-		Container: r.PathValue("container"),
-		Pods: func(context.Context) ([]*v1.Pod, bool, error) {
-			pod, err := s.cluster.pods.Get(r.PathValue("namespace"), r.PathValue("name"))
-			if pod == nil {
-				return nil, false, err
-			}
-			return []*v1.Pod{pod}, false, nil
-		},
+	namespace, name := r.PathValue("namespace"), r.PathValue("name")
+	log := logRequest{
+		hasExit: func(e journal.Exit) bool { return e.Namespace == namespace && e.Pod == name },
+		source:  func(podlogs.Line) string { return "" },
 	}
-	source := func(podlogs.Line) string { return "" }
-	if cfg.Container == allContainers {
-		cfg.Container = ""
-		source = func(line podlogs.Line) string { return line.Container }
+	log.Container = r.PathValue("container")
+	log.Pods = func(context.Context) ([]*v1.Pod, bool, error) {
+		pod, err := s.cluster.pods.Get(namespace, name)
+		if pod == nil {
+			return nil, false, err
+		}
+		return []*v1.Pod{pod}, false, nil
 	}
-	s.serveLog(w, r, cfg, source)
+	if log.Container == allContainers {
+		log.Container = ""
+		log.source = func(line podlogs.Line) string { return line.Container }
+	}
+	s.serveLog(w, r, log)
 }
 
 func (s *Server) serveWorkloadLog(w http.ResponseWriter, r *http.Request) {
-	cfg := podlogs.Config{Pods: func(context.Context) ([]*v1.Pod, bool, error) {
+	log := logRequest{
+		hasExit: func(e journal.Exit) bool { return isWorkloadAt(e.Workload(), r.PathValue) },
+		source:  func(line podlogs.Line) string { return line.Pod + "/" + line.Container },
+	}
+	log.Pods = func(context.Context) ([]*v1.Pod, bool, error) {
 		_, pods, _ := findWorkload(s.cluster.workloadObjects(&page{}), r.PathValue)
 		sortDescending(pods, func(pod *v1.Pod) int64 { return pod.CreationTimestamp.Unix() })
 		return pods, false, nil
-	}}
-	s.serveLog(w, r, cfg, func(line podlogs.Line) string { return line.Pod + "/" + line.Container })
+	}
+	s.serveLog(w, r, log)
 }
 
-// serveLog sends the log of the pods in cfg, as a file or as events. A browser that reconnects
-// presents the time of its last line. The parameter q searches the whole log. source returns the name that precedes a line, or "".
-func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
-	cfg.Client = s.cluster.client.CoreV1()
-	cfg.Previous = r.FormValue("run") == "previous"
+// serveLog sends a log as a file or as events. A browser that reconnects presents the time of its last line.
+// The parameter q searches the text of the whole log.
+func (s *Server) serveLog(w http.ResponseWriter, r *http.Request, log logRequest) {
+	log.Client = s.cluster.client.CoreV1()
+	log.Previous = r.FormValue("run") == "previous"
 	if r.FormValue("download") != "" {
-		download(w, r, cfg, source)
+		s.download(w, r, log)
 		return
 	}
 
 	search := strings.ToLower(r.FormValue("q"))
 	matches := func(line podlogs.Line) bool {
-		return strings.Contains(strings.ToLower(source(line)+" "+logText(line.Text)), search)
+		return search == "" || strings.Contains(strings.ToLower(logText(line.Text)), search)
 	}
 	events := startStream(w)
 	// A send fails only if the browser has disconnected, which ends the request's context.
-	cfg.Warn = func(err error) { _ = events.send("", logEvent{Error: cli.Visible(err.Error())}) }
-	cfg.Recovered = func() { _ = events.send("", logEvent{}) }
-	cfg.Recovered() // The browser may still show an error of its last connection.
-
-	cfg.MaxLine = maxLogLine
-	cfg.Since, _ = time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")) // It is zero for a new connection.
-	switch {
-	case search != "":
-		if hasNoMatch(r.Context(), cfg, matches) {
-			_ = events.send("", logEvent{NoMatch: true})
-		}
-	case cfg.Previous || !cfg.Since.IsZero():
-		cfg.Tail = new(int64(resumeTail))
-	default:
-		cfg.Tail = new(int64(logTail))
-	}
-
-	cfg.Follow = !cfg.Previous
-	cfg.Emit = func(line podlogs.Line) error {
+	log.Warn = func(err error) { _ = events.send("", logEvent{Error: cli.Visible(err.Error())}) }
+	log.Recovered = func() { _ = events.send("", logEvent{}) }
+	log.Recovered() // The browser may still show an error of its last connection.
+	log.Emit = func(line podlogs.Line) error {
 		if !matches(line) {
 			return nil
 		}
 		stamp := line.Time.UTC().Format(logTime)
-		return events.send(stamp, logEvent{Time: stamp, Clock: line.Time.Local().Format(time.TimeOnly), Source: source(line), Text: logText(line.Text)})
+		return events.send(stamp, logEvent{Time: stamp, Clock: line.Time.Local().Format(time.TimeOnly), Source: log.source(line), Text: logText(line.Text)})
 	}
-	if err := podlogs.Read(r.Context(), cfg); err != nil {
-		cfg.Warn(err)
-	} else if cfg.Previous {
+
+	log.MaxLine = maxLogLine
+	log.Since, _ = time.Parse(time.RFC3339Nano, r.Header.Get("Last-Event-ID")) // It is zero for a new connection.
+	switch {
+	case search != "":
+	case log.Previous || !log.Since.IsZero():
+		log.Tail = new(int64(resumeTail))
+	default:
+		log.Tail = new(int64(logTail))
+	}
+
+	var isEmpty bool
+	if s.node != nil {
+		now := time.Now()
+		found, err := s.sendStoredLog(r.Context(), log, now, matches)
+		if err != nil {
+			log.Warn(err)
+		}
+		isEmpty = !found && err == nil
+		log.Since, log.Tail = now, nil // The API supplies only the later lines.
+	} else if search != "" {
+		isEmpty = hasNoMatch(r.Context(), log.Config, matches)
+	}
+	if search != "" && isEmpty {
+		_ = events.send("", logEvent{NoMatch: true})
+	}
+
+	log.Follow = !log.Previous
+	if err := podlogs.Read(r.Context(), log.Config); err != nil {
+		log.Warn(err)
+	} else if log.Previous {
 		_ = events.send("", logEvent{End: true})
 	}
 }
@@ -191,22 +223,32 @@ func hasNoMatch(ctx context.Context, cfg podlogs.Config, matches func(podlogs.Li
 	return podlogs.Read(ctx, cfg) == nil && ctx.Err() == nil
 }
 
-// download sends all that the node retains of the current or previous runs, unchanged and in order of time.
-func download(w http.ResponseWriter, r *http.Request, cfg podlogs.Config, source func(podlogs.Line) string) {
-	name := r.PathValue("name") + "-" + cmp.Or(cfg.Container, "all") + ".log"
+// download sends all of a log that can be read, unchanged and in order of time.
+func (s *Server) download(w http.ResponseWriter, r *http.Request, log logRequest) {
+	name := r.PathValue("name") + "-" + cmp.Or(log.Container, "all")
+	if log.Previous {
+		name += "-previous"
+	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
-	cfg.MaxLine = maxDownloadLine
-	cfg.Emit = func(line podlogs.Line) error {
+	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name + ".log"}))
+	log.MaxLine = maxDownloadLine
+	log.Emit = func(line podlogs.Line) error {
 		prefix := line.Time.UTC().Format(logTime)
-		if from := source(line); from != "" {
+		if from := log.source(line); from != "" {
 			prefix += " " + from
 		}
 		_, err := fmt.Fprintln(w, prefix, line.Text)
 		return err
 	}
-	cfg.Warn = func(err error) { fmt.Fprintln(w, "holdfast:", err) }
-	if err := podlogs.Read(r.Context(), cfg); err != nil {
-		cfg.Warn(err)
+	log.Warn = func(err error) { fmt.Fprintln(w, "holdfast:", err) }
+
+	var err error
+	if s.node != nil {
+		err = s.readStoredLog(r.Context(), log, time.Now())
+	} else {
+		err = podlogs.Read(r.Context(), log.Config)
+	}
+	if err != nil {
+		log.Warn(err)
 	}
 }

@@ -37,7 +37,7 @@ func TestChartsMarkEachShortageOnce(t *testing.T) {
 	app := health.ParseObject("StatefulSet team-000/app-00000")
 	exits := func(endedBy, message string, runs ...control.Run) control.PastProblem {
 		p := health.Problem{Code: health.ContainerCrashed, Severity: health.Warning, Object: app, Message: message, Since: runs[0].Ended}
-		return control.PastProblem{Problem: p, Exit: &control.Exit{EndedBy: endedBy, Runs: runs}}
+		return control.PastProblem{Problem: p, Exit: &control.Exit{Container: "main", EndedBy: endedBy, Runs: runs}}
 	}
 	api := clustersim.Generate(1, 3)
 	api.Set(v1alpha1.WorkloadUsages, v1alpha1.List[v1alpha1.WorkloadUsage]{}) // as if no run lasted long enough to be measured
@@ -52,19 +52,20 @@ func TestChartsMarkEachShortageOnce(t *testing.T) {
 			{Code: health.NodeDiskFilling, Severity: health.Warning, Object: health.Node("node-0000"), Message: "a forecast", Since: ago(4)},
 		},
 		Past: []control.PastProblem{
-			exits("kernel", "killed", control.Run{Pod: "app-00000", Ended: ago(30)}, control.Run{Pod: "app-00001", Ended: ago(25)}, control.Run{Pod: "app-00000", Ended: ago(20)}),
+			exits("kernel", "a series of kills", control.Run{Pod: "app-00000", Ended: ago(30)}, control.Run{Pod: "app-00001", Ended: ago(25)}, control.Run{Pod: "app-00000", Ended: ago(20)}),
 			exits("kernel", "before the chart begins", control.Run{Pod: "app-00000", Ended: ago(90)}),
 			exits("itself", "exited with code 1", control.Run{Pod: "app-00002", Ended: ago(9)}),
 			{Problem: health.Problem{Code: health.ResourcePressure, Object: health.Node("node-0000"), Message: "pressure", Since: ago(40)}},
 		},
 	})
 	s := start(t, api)
-	s.wantMarks(t, "pods/team-000/app-00000", "killed", "killed")
-	s.wantMarks(t, "pods/team-000/app-00001", "a child was killed", "killed")
+	const killed = "container main ran out of memory"
+	s.wantMarks(t, "pods/team-000/app-00000", killed, killed)
+	s.wantMarks(t, "pods/team-000/app-00001", "a child was killed", killed)
 	s.wantMarks(t, "pods/team-000/app-00002")
-	s.wantMarks(t, "workloads/team-000/statefulset/app-00000", "a child was killed", "killed", "killed", "killed")
+	s.wantMarks(t, "workloads/team-000/statefulset/app-00000", "a child was killed", killed, killed, killed)
 	s.wantMarks(t, "", "pressure")
-	s.shows(t, "pods/team-000/app-00000", "Memory", "shortage, ", ": killed")
+	s.shows(t, "pods/team-000/app-00000", "Memory", "shortage, ", ": "+killed)
 	s.shows(t, "pods/team-000/app-00002", "History", "exited with code 1")
 	s.hides(t, "pods/team-000/app-00000", "exited with code 1")
 }

@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"context"
+	"fmt"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -121,6 +122,9 @@ func (c *cluster) nodeCharts(ctx context.Context, p *page, node *v1.Node, r *con
 
 	disk.setHistory(s.History, func(h *v1alpha1.History) *v1alpha1.Series { return h.Used })
 	diskChart := disk.chart(p.Window(), marks)
+	if fs := s.Filesystem; fs != nil && disk.capacity > 0 { // The size is that of df and "holdfast top nodes".
+		diskChart.Of = fmt.Sprintf("%d%% full, %s free of %s", newBar(fs.UsedBytes, disk.capacity).Percent, formatBytes(fs.AvailableBytes), formatBytes(fs.CapacityBytes))
+	}
 	isReported := health.Has(problemsAbout(r, health.Node(node.Name)), health.NodeDiskFilling)
 	if left, ok := usage.UntilEviction(); ok && !isReported {
 		diskChart.Of += ", eviction in " + formatSpan(left)

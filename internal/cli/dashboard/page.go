@@ -14,6 +14,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/statusapi"
 )
@@ -84,6 +85,9 @@ func (p *page) note(what string, err error) {
 		notice = "Usage is not shown: " + err.Error() + "."
 	case p.Outage != "":
 		return // The page already shows the outage, which explains every error.
+	case utilnet.IsConnectionRefused(err), utilnet.IsConnectionReset(err), utilnet.IsProbableEOF(err):
+		// After a restart of the API, each watch has this error until its next attempt.
+		notice = "Reconnecting to the API, so what is shown may be out of date."
 	default:
 		notice = fmt.Sprintf("Cannot read %s, so what is shown may be out of date: %v.", what, err)
 	}

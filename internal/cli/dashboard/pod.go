@@ -56,7 +56,7 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	r := c.report(ctx, p, objects)
 	self := health.Pod(pod.Namespace, pod.Name)
 	d := podDetail{
-		podRow:   newPodRow(pod, manifestPlaces(r.Sources)[owner]),
+		podRow:   newPodRow(pod, manifestPlaces(r, objects)[owner]),
 		Problems: c.withLogs(ctx, problemsOfPod(problemsAbout(r, owner, self), pod)),
 		Past:     paginate(p, "past", filter(pastProblemsAbout(r, owner, self), func(q control.PastProblem) bool { return isPastOfPod(q, self) }), shortPage/2),
 		// History beyond an hour is stored by workload. Only a pod that belongs to no workload gets a
@@ -86,8 +86,8 @@ func (c *cluster) podDetail(ctx context.Context, p *page) any {
 	d.Containers = containerRows(pod, usage)
 	for _, row := range d.Containers {
 		// Without a journal, only the pod's status has a kill that is no longer a problem.
-		if run := row.Previous; !p.hasNodeReport() && len(marks) == 0 && run != nil && run.Reason == reason.OOMKilled {
-			marks = append(marks, moment{Time: run.FinishedAt.Time, State: state{bad, "container " + row.Name + " ran out of memory"}})
+		if run := row.Previous; !p.HasNodeReport() && len(marks) == 0 && run != nil && run.Reason == reason.OOMKilled {
+			marks = append(marks, moment{Time: run.FinishedAt.Time, State: state{bad, oomKill(row.Name)}})
 		}
 	}
 	d.Charts = []graph{cpu.chart(d.Window, marks), memory.chart(d.Window, marks)}

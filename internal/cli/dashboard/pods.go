@@ -11,6 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -54,18 +55,18 @@ func (c *cluster) podList(ctx context.Context, p *page) any {
 		pods = withProblems(pods, owners, problemsOf(c.report(ctx, p, objects)))
 	}
 	c.sortPods(ctx, p, pods, len(pods) == l.Unfiltered)
-	l.podTable = c.podTable(ctx, p, paginate(p, "page", pods, pageSize), owners)
+	l.podTable = c.podTable(ctx, p, paginate(p, "page", pods, pageSize), objects, owners)
 	return l
 }
 
 // podTable adds the usage and source to a page of pods.
-func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], owners workloads.Owners) podTable {
+func (c *cluster) podTable(ctx context.Context, p *page, shown table[*v1.Pod], objects *workloads.Objects, owners workloads.Owners) podTable {
 	names := make([]cache.ObjectName, len(shown.Rows))
 	for i, pod := range shown.Rows {
 		names[i] = cache.MetaObjectToName(pod)
 	}
 	usage := c.podUsage(ctx, p, names, hourWindow(), false)
-	places := manifestPlaces(p.status.Sources)
+	places := manifestPlaces(&p.status.Report, objects)
 	t := podTable{table: table[podRow]{pager: shown.pager}, ShowNodes: c.nodes.Len() != 1}
 	for i, pod := range shown.Rows {
 		row := newPodRow(pod, places[owners.OfPod(pod)])
@@ -145,10 +146,21 @@ func newPodRow(pod *v1.Pod, place string) podRow {
 	return row
 }
 
-// manifestPlaces returns the file and line of each object that a manifest defines.
-func manifestPlaces(sources []control.Source) map[health.Object]string {
+// manifestPlaces returns where the node's manifests define each object, as exactly as the user may know: the file and
+// line, the application of a chart, or only that there is a file.
+func manifestPlaces(r *control.Report, objects *workloads.Objects) map[health.Object]string {
 	places := map[health.Object]string{}
-	for _, source := range sources {
+	for _, w := range objects.Workloads() {
+		if _, isFromFile := w.Meta.Labels[wellknown.ManifestLabel]; isFromFile {
+			places[w.Object] = "file"
+		}
+	}
+	for _, app := range r.Applications {
+		for _, w := range app.Workloads {
+			places[w] = "application " + app.Name
+		}
+	}
+	for _, source := range r.Sources {
 		for _, o := range source.Objects {
 			if o.Place != "" && !o.LeftOut {
 				places[health.Object{Kind: o.Kind, Namespace: o.Namespace, Name: cmp.Or(o.Pod, o.Name)}] = o.Place

@@ -78,7 +78,7 @@ func shortageMarks(r *control.Report, concerns func(health.Problem) bool) []mome
 		all = append(all, past.Problem)
 		if past.Exit != nil && journal.Ender(past.Exit.EndedBy) == journal.Kernel {
 			for _, run := range past.Exit.Runs {
-				kills = append(kills, health.Problem{Object: past.Object, Pod: run.Pod, Message: past.Message, Since: run.Ended})
+				kills = append(kills, health.Problem{Object: past.Object, Pod: run.Pod, Message: oomKill(past.Exit.Container), Since: run.Ended})
 			}
 		}
 	}
@@ -95,6 +95,18 @@ func shortageMarks(r *control.Report, concerns func(health.Problem) bool) []mome
 	}
 	sortDescending(marks, func(m moment) int64 { return m.Time.UnixNano() })
 	return marks
+}
+
+// oomKill describes one kill, for its mark. The message of a past problem describes a whole series.
+func oomKill(container string) string { return "container " + container + " ran out of memory" }
+
+// backupProblems returns the problems that the time of the last good backup would hide.
+func backupProblems(r *control.Report) []health.Problem {
+	codes := []health.Code{
+		health.BackupFailed, health.BackupOverdue, health.BackupIncomplete, health.BackupCheckFailed, health.BackupRetentionFailed,
+		health.HostPathNotBackedUp,
+	}
+	return filter(problemsOf(r), func(p health.Problem) bool { return slices.Contains(codes, p.Code) })
 }
 
 func problemLevel(p health.Problem) level {

@@ -94,7 +94,7 @@ func TestEvictionLineIsTheFirstThreshold(t *testing.T) {
   filesystem: {usedBytes: 700, availableBytes: 300, capacityBytes: 1050, growth: {window: 15m, timeUntilFull: 10h}}
   history: {usedBytes: {means: [700], peaks: [700], measured: 1m}}`))
 	s := start(t, api)
-	s.shows(t, "", "disk pressure begins in 5h", "Disk 700 B 70% of 1000 B", "eviction at 850 B")
+	s.shows(t, "", "disk pressure begins in 5h", "Disk 700 B 70% full, 300 B free of 1.0 KiB", "eviction at 850 B")
 	if strings.Contains(s.markup(t, ""), "eviction in") {
 		t.Error("the page has a second forecast")
 	}

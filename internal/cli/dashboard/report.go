@@ -15,31 +15,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/monitor/rules"
 )
 
-// nodeStatus returns the status of a standalone node. It is empty for a cluster, and if it cannot be read.
+// nodeStatus returns the status of a standalone node, or of the dashboard's namespace there. It is empty for a cluster,
+// and if it cannot be read.
 func (c *cluster) nodeStatus(ctx context.Context, p *page) statusapi.Status {
 	if c.nodes.Len() > 1 {
 		return statusapi.Status{}
 	}
-	status, err := get[statusapi.Status](ctx, c, liveMaxAge, nil, statusapi.Path)
+	path := statusapi.PathOf(c.namespace)
+	status, err := get[statusapi.Status](ctx, c, liveMaxAge, nil, path)
 	if err == nil && status.Version == "" {
 		status, err = statusapi.Status{}, errors.New("the node is older than Holdfast 0.12.0")
 	}
 	if !apierrors.IsNotFound(err) {
-		p.note("a standalone node's problems, sources and disks ("+statusapi.Path+")", err)
-	}
-	if c.namespace != "" {
-		return narrow(status, c.namespace)
+		p.note("a standalone node's problems, sources and disks ("+path+")", err)
 	}
 	return status
 }
 
-// hasNodeReport reports whether the page shows a standalone node's own report.
-func (p *page) hasNodeReport() bool { return p.status.Version != "" }
+// HasNodeReport reports whether the page shows a standalone node's own report.
+func (p *page) HasNodeReport() bool { return p.status.Version != "" }
 
 // report returns the problems, workloads and Services that the pages show. A standalone node has its own report.
 // For a cluster, or a user who may not read that report, the node's rules are applied to what the dashboard can read.
 func (c *cluster) report(ctx context.Context, p *page, objects *workloads.Objects) *control.Report {
-	if p.hasNodeReport() {
+	if p.HasNodeReport() {
 		return &p.status.Report
 	}
 	in := c.rulesInput(ctx, p, objects)

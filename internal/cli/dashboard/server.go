@@ -24,6 +24,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 //go:embed templates static
@@ -39,11 +41,15 @@ type Config struct {
 	API *rest.Config
 	// Namespace, if set, is the only namespace that is read.
 	Namespace string
+	// Node, if set, is the node on this host that API leads to as its administrator. Logs are then read from its
+	// disk, and remedies name its root directory.
+	Node *instance.Instance
 }
 
 // A Server is one dashboard.
 type Server struct {
 	cluster   *cluster
+	node      *instance.Instance // may be nil
 	templates *template.Template
 	// token is the first element of every path. Unlike a cookie, it is not sent to other ports of
 	// the host.
@@ -57,11 +63,11 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	templates, err := template.New("").Funcs(templateFuncs()).ParseFS(files, "templates/*.html")
+	templates, err := template.New("").Funcs(templateFuncs(cfg.Node)).ParseFS(files, "templates/*.html")
 	if err != nil {
 		return nil, fmt.Errorf("parse templates: %w", err)
 	}
-	return &Server{cluster: c, templates: templates, token: strings.ToLower(rand.Text()), ready: make(chan struct{})}, nil
+	return &Server{cluster: c, node: cfg.Node, templates: templates, token: strings.ToLower(rand.Text()), ready: make(chan struct{})}, nil
 }
 
 // URL returns the address to open for a Server that runs on l.

@@ -11,12 +11,14 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,14 +38,9 @@ type site string
 
 func start(t *testing.T, api *clustersim.API) site {
 	t.Helper()
-	return startIn(t, api, "")
-}
-
-func startIn(t *testing.T, api *clustersim.API, namespace string) site {
-	t.Helper()
 	upstream := httptest.NewServer(api)
 	t.Cleanup(upstream.Close)
-	s, err := New(Config{API: &rest.Config{Host: upstream.URL}, Namespace: namespace})
+	s, err := New(Config{API: &rest.Config{Host: upstream.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,6 +230,15 @@ func TestStreamShowsAnOutage(t *testing.T) {
 	await(true)
 }
 
+func TestBrokenConnectionsAreOneNotice(t *testing.T) {
+	var p page
+	p.note("pods", &url.Error{Op: "Get", URL: "/pods", Err: &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}})
+	p.note("nodes", &url.Error{Op: "Get", URL: "/nodes", Err: io.EOF})
+	if len(p.Notices) != 1 || !strings.HasPrefix(p.Notices[0], "Reconnecting") {
+		t.Errorf("got %q", p.Notices)
+	}
+}
+
 func TestRevokedAccount(t *testing.T) {
 	t.Parallel()
 	api := clustersim.Generate(1, 1)
@@ -331,8 +337,10 @@ func TestSearchReadsTheWholeLog(t *testing.T) {
 	if want := at.Local().Format(time.TimeOnly); err != nil || found[0].Clock != want {
 		t.Errorf("got the clock %q, %v; want %s, in the zone of the page's other times", found[0].Clock, err, want)
 	}
-	if got := s.logEvents(t, "logs/default/web/_all?q=line+400", 1)[0]; !got.NoMatch {
-		t.Errorf("got %+v, want no match", got)
+	for _, search := range []string{"line+400", "side"} { // The name of a container is no part of its lines.
+		if got := s.logEvents(t, "logs/default/web/_all?q="+search, 1)[0]; !got.NoMatch {
+			t.Errorf("%s: got %+v, want no match", search, got)
+		}
 	}
 }
 

@@ -74,9 +74,8 @@ func manifestFiles(source control.Source, r *control.Report) (_ []*manifestFile,
 		return byName[name]
 	}
 	for _, o := range source.Objects {
-		name, line := splitPlace(o.Place)
-		f := file(name)
-		f.Objects = append(f.Objects, manifestObject{o, line})
+		f := file(o.File())
+		f.Objects = append(f.Objects, manifestObject{o, strings.TrimPrefix(o.Place, o.File()+":")})
 	}
 	for _, p := range source.Problems {
 		file(p.File) // An invalid file may have no objects.
@@ -101,12 +100,6 @@ func manifestFiles(source control.Source, r *control.Report) (_ []*manifestFile,
 	return slices.SortedFunc(maps.Values(byName), func(a, b *manifestFile) int {
 		return cmp.Or(b.Status.Level.severity()-a.Status.Level.severity(), cmp.Compare(a.Name, b.Name))
 	}), problems
-}
-
-// splitPlace splits the place of an object, which has the form FILE:LINE.
-func splitPlace(place string) (file, line string) {
-	colon := strings.LastIndex(place, ":")
-	return place[:max(colon, 0)], place[colon+1:]
 }
 
 // countProblems returns the number of errors, or else of warnings.

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
@@ -26,6 +27,9 @@ type storage struct {
 	Folded    bool
 	ShowNodes bool
 	Backups   *control.Backups // nil unless the node schedules backups
+	// BackupState counts BackupProblems. It is zero if there are none.
+	BackupState    state
+	BackupProblems []health.Problem
 }
 
 // A chain leads from a disk to the pods that use it. It passes through a PersistentVolume and a claim.
@@ -54,13 +58,16 @@ type disk struct {
 
 func (c *cluster) storage(ctx context.Context, p *page) any {
 	nodes, _ := c.nodes.List() // The page is complete without nodes, so an error is not shown.
-	s := storage{ShowNodes: len(nodes) != 1, Backups: p.status.Backups}
+	s := storage{ShowNodes: len(nodes) != 1, Backups: p.status.Backups, BackupProblems: backupProblems(&p.status.Report)}
+	if len(s.BackupProblems) > 0 {
+		s.BackupState = countProblems(s.BackupProblems)
+	}
 	node := p.Param("node")
 	s.Volumes = paginate(p, "page", c.volumeRows(ctx, p, nodes, node), pageSize/2)
 
 	var events []v1.Event
 	volumes := c.listVolumes(p)
-	if !p.hasNodeReport() && slices.ContainsFunc(volumes, needsExplanation) {
+	if !p.HasNodeReport() && slices.ContainsFunc(volumes, needsExplanation) {
 		events = c.events(ctx, p, "PersistentVolume", metav1.NamespaceDefault, "")
 	}
 

@@ -39,7 +39,7 @@ func TestCluster(t *testing.T) {
 		"": {
 			"2 warnings", "Node node-0011", "unknown CA", "trust it", "PersistentVolumeClaim a/fastest", "full in 3h",
 			"Pods ready 120 of 120", "Nodes ready 12 of 12", "Fills next fastest in",
-			"node-0000 in the last hour", "CPU 1 core 25% of 4 cores", "eviction at 15 GiB", "Disk 40 GiB 42% of 95 GiB", "eviction at 85 GiB", "1–10 of 12",
+			"node-0000 in the last hour", "CPU 1 core 25% of 4 cores", "eviction at 15 GiB", "Disk 40 GiB 42% full, 55 GiB free of 100 GiB", "eviction at 85 GiB", "1–10 of 12",
 		},
 		"?sort=cpu":                      {"node-0011 in the last hour", "Nodes", "node-0011", "Failing", "node-0010"},
 		"?node=node-0003&page=2":         {"node-0003 in the last hour", "11–12 of 12"},

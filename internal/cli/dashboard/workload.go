@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/health"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/appstatus"
 	"github.com/holdfast-dev/holdfast/internal/nodemodel/control/workloads"
 )
 
@@ -66,12 +67,15 @@ func isWorkload(kind string) bool {
 	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"}, kind)
 }
 
+// isWorkloadAt reports whether a request's path names a workload.
+func isWorkloadAt(w health.Object, pathValue func(string) string) bool {
+	return strings.EqualFold(w.Kind, pathValue("kind")) && w.Namespace == pathValue("namespace") && w.Name == pathValue("name")
+}
+
 // findWorkload returns the workload that a request's path names, and its pods.
 func findWorkload(objects *workloads.Objects, pathValue func(string) string) (w workloads.Workload, pods []*v1.Pod, found bool) {
 	all := objects.Workloads()
-	i := slices.IndexFunc(all, func(w workloads.Workload) bool {
-		return strings.EqualFold(w.Object.Kind, pathValue("kind")) && w.Object.Namespace == pathValue("namespace") && w.Object.Name == pathValue("name")
-	})
+	i := slices.IndexFunc(all, func(w workloads.Workload) bool { return isWorkloadAt(w.Object, pathValue) })
 	if i < 0 {
 		return w, nil, false
 	}
@@ -105,13 +109,13 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 	d := workloadDetail{
 		workloadRow: newWorkloadRow(reported),
 		Created:     w.Meta.CreationTimestamp.Time,
-		Source:      manifestPlaces(r.Sources)[w.Object],
+		Source:      manifestPlaces(r, objects)[w.Object],
 		Rollout:     rollout(w),
 		Schedule:    scheduleOf(objects.CronJobs, w.Object),
-		Pods:        c.podTable(ctx, p, paginate(p, "page", pods, shortPage), objects.Owners()),
+		Pods:        c.podTable(ctx, p, paginate(p, "page", pods, shortPage), objects, objects.Owners()),
 		Claims:      c.claimsOf(ctx, p, pods),
 		Events:      paginate(p, "events", c.workloadEvents(ctx, p, objects, w, pods), shortPage),
-		Log:         logPanel{Title: "all pods", Stream: workloadURL(w.Object.Kind, w.Object.Namespace, w.Object.Name) + "/log?"},
+		Log:         logPanel{Title: "all pods", Stream: workloadURL(w.Object.Kind, w.Object.Namespace, w.Object.Name) + "/log?", Search: p.Param("search")},
 	}
 	if w.Template != nil {
 		d.Containers = slices.Concat(w.Template.Spec.InitContainers, w.Template.Spec.Containers)
@@ -119,7 +123,16 @@ func (c *cluster) workloadDetail(ctx context.Context, p *page) any {
 
 	related := d.addRelated(objects, w, r)
 	apps := filter(r.Applications, func(a control.Application) bool { return slices.Contains(a.Workloads, w.Object) })
-	d.Problems = c.withLogs(ctx, problemsAbout(r, related...))
+	problems := problemsAbout(r, related...)
+	for _, app := range filter(apps, appstatus.ChangeFailed) {
+		// The workload may be ready although it does not run what its files say.
+		if d.Status.Level != bad {
+			d.Status = state{bad, app.State}
+		}
+		isOfChange := func(q health.Problem) bool { return q.File != "" || q.Object == control.ApplicationObject(app.Name) }
+		problems = health.Merge(problems, filter(appstatus.Of(r, app).Problems, isOfChange))
+	}
+	d.Problems = c.withLogs(ctx, problems)
 	d.Past = paginate(p, "past", control.Timeline(pastProblemsAbout(r, related...), apps, p.now), shortPage)
 	marks := shortageMarks(r, func(q health.Problem) bool { return slices.Contains(related, q.Object) })
 	d.Charts, d.Activity = c.workloadCharts(ctx, p, w.Object, marks)

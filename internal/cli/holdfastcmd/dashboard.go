@@ -1,6 +1,7 @@
 package holdfastcmd
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"os"
@@ -9,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/cli/dashboard"
+	"github.com/holdfast-dev/holdfast/internal/nodemodel/instance"
 )
 
 func newDashboard(g *global) *cobra.Command {
@@ -35,11 +38,10 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
 			if err != nil {
 				return err
 			}
-			kubeconfig, _ := loader.RawConfig() // It is loaded already.
-			if current := kubeconfig.Contexts[cmp.Or(f.context, kubeconfig.CurrentContext)]; current != nil && !allNamespaces {
-				f.namespace = cmp.Or(f.namespace, current.Namespace)
+			if !allNamespaces {
+				f.namespace = cmp.Or(f.namespace, f.contextNamespace(loader))
 			}
-			server, err := dashboard.New(dashboard.Config{API: config, Namespace: f.namespace})
+			server, err := dashboard.New(dashboard.Config{API: config, Namespace: f.namespace, Node: administeredNode(g, config)})
 			if err != nil {
 				return err
 			}
@@ -52,6 +54,20 @@ reach the port sees the same. From another machine, use an SSH tunnel.`,
 	cmd.Flags().Uint16Var(&port, "port", 0, "port on 127.0.0.1 (default any free port)")
 	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
 	return cmd
+}
+
+// administeredNode returns this host's node if config is that of its administrator and this user may read its files.
+// Otherwise it returns nil, because the pages must show no more than the kubeconfig permits.
+func administeredNode(g *global, config *rest.Config) *instance.Instance {
+	in := ownNode(g, config)
+	if in == nil || in.CheckAccess() != nil {
+		return nil
+	}
+	admin, err := in.AdminConfig()
+	if err != nil || !bytes.Equal(admin.CertData, config.CertData) || config.Impersonate.UserName != "" {
+		return nil
+	}
+	return in
 }
 
 func serveDashboard(cmd *cobra.Command, server *dashboard.Server, port uint16) error {

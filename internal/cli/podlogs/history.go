@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -28,6 +29,8 @@ type History struct {
 	Pods  []*v1.Pod
 	Exits []journal.Exit // oldest first
 	Until time.Time      // skips later lines, unless it is zero
+	// Previous selects, of the containers of Pods, only the run before the current one.
+	Previous bool
 }
 
 // A chain has the files of one container of one pod, oldest first.
@@ -90,11 +93,24 @@ func (h History) open(container string) []*chain {
 				c := chainOf(pod.Name, sourceKey{uid, status.Name})
 				paths, err := logFiles(filepath.Join(criconfig.LogDir(h.Dir, pod.Namespace, pod.Name, uid), status.Name))
 				c.fail(err)
+				if h.Previous {
+					paths = ofPreviousRun(paths, status)
+				}
 				c.live = c.open(paths...)
 			}
 		}
 	}
 	return chains
+}
+
+// ofPreviousRun selects among the files of a container. While a container waits to restart, its last run is the
+// previous one.
+func ofPreviousRun(paths []string, status *v1.ContainerStatus) []string {
+	run := status.RestartCount
+	if status.State.Waiting == nil {
+		run--
+	}
+	return slices.DeleteFunc(paths, func(path string) bool { return !strings.HasPrefix(filepath.Base(path), fmt.Sprint(run, ".log")) })
 }
 
 func (c *chain) open(paths ...string) (files []*os.File) {

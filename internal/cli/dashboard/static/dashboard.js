@@ -93,12 +93,14 @@ function followLog() {
   if (!element) return;
   const source = new EventSource(element.dataset.stream + "&q=" + encodeURIComponent(search));
   log = { element, search, source };
-  element.dataset.empty = search ? "Searching…" : "No output yet.";
+  element.dataset.empty = search ? "Searching…" : `No output in ${element.dataset.extent}.`;
   element.replaceChildren();
   let pending = [];
   const flush = () => {
     if (log?.source !== source) return; // the lines are those of an earlier search
     const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
+    // The lines of several containers arrive in any order, and the latest must remain.
+    pending.sort((a, b) => (a.time > b.time) - (a.time < b.time));
     for (const line of pending.slice(-maxLogLines)) insertInOrder(element, logLine(line));
     pending = [];
     while (element.childElementCount > maxLogLines) element.firstChild.remove();
@@ -107,7 +109,7 @@ function followLog() {
   source.onmessage = (event) => {
     const line = JSON.parse(event.data);
     if (line.end) source.close();
-    else if (line.noMatch) element.dataset.empty = "No match in the whole log.";
+    else if (line.noMatch) element.dataset.empty = `No match in ${element.dataset.extent}.`;
     else if (!line.time) element.dataset.error = line.error ?? "";
     else if (pending.push(line) === 1) requestAnimationFrame(flush);
   };
@@ -132,11 +134,20 @@ function logLine({ time, clock, source, text }) {
   return line;
 }
 
+// searchLog applies the search field, and keeps its text in the URL for a reload.
+function searchLog(text) {
+  const url = new URL(location);
+  if (text) url.searchParams.set("search", text);
+  else url.searchParams.delete("search");
+  history.replaceState(null, "", url);
+  follow();
+}
+
 // Filters apply as they are typed, and are part of the URL.
 content.addEventListener("input", (event) => {
   if (event.target.id === "log-search") {
     clearTimeout(searchTimer);
-    searchTimer = setTimeout(followLog, searchDelay);
+    searchTimer = setTimeout(searchLog, searchDelay, event.target.value);
     return;
   }
   const form = event.target.form;

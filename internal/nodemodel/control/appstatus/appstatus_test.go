@@ -119,6 +119,9 @@ func TestSummary(t *testing.T) {
 			}
 			want := Summary{Name: "shop", State: Good, Workloads: app.Workloads, Ready: 2, Desired: 2, Addresses: []string{"192.0.2.1:80"}}
 			edit(r, &app, &want)
+			for _, pod := range app.StaticPods {
+				want.StaticPods = append(want.StaticPods, health.Pod(pod.Namespace, pod.Name+"-edge"))
+			}
 			if diff := cmp.Diff(want, Of(r, app).Summary()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}

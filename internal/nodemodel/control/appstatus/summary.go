@@ -54,6 +54,8 @@ type Summary struct {
 	State     string          `json:"state"`
 	Revision  int             `json:"revision,omitempty"`
 	Workloads []health.Object `json:"workloads,omitempty"`
+	// StaticPods have the names that the kubelet gives them.
+	StaticPods []health.Object `json:"staticPods,omitempty"`
 	// Ready and Desired count pods, apart from those of Jobs.
 	Ready   int32 `json:"ready"`
 	Desired int32 `json:"desired"`
@@ -100,6 +102,7 @@ func (d Details) Summary() Summary {
 			s.Desired += w.Desired
 		}
 	}
+	s.StaticPods = d.staticPods
 	ready, unready := d.staticPodStates()
 	s.Ready += int32(len(ready))
 	s.Desired += int32(len(ready) + len(unready))
