@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 const reflinkCost = 1 << 10
 
 var (
+	errClaimTooSmall = errors.New("its data does not fit into this claim")
 	errSourceChanges = errors.New("its files keep changing, so a copy would not be of one instant: stop its pods until this claim is bound")
 	errSourceInUse   = errors.New("it is in use, and its filesystem does not show every change: stop its pods until this claim is bound")
 )
@@ -32,10 +34,15 @@ type Cloner struct {
 // Clone is [ondemand.Config.Clone]. It never changes the source, and leaves nothing behind after an error.
 func (c Cloner) Clone(ctx context.Context, r ondemand.CloneRequest) (warnings []string, err error) {
 	tree, before, err := c.scanSource(ctx, r, nil)
-	if err != nil {
+	isBusy := errors.Is(err, errSourceChanges) || errors.Is(err, errSourceInUse)
+	if err != nil && !isBusy {
 		return nil, err
 	}
-	if err := checkCloneFits(ctx, tree, r); err != nil {
+	errFit := checkCloneFits(ctx, tree, r)
+	if errors.Is(errFit, errClaimTooSmall) {
+		return nil, errFit // Stopping the source would not help.
+	}
+	if err := cmp.Or(err, errFit); err != nil {
 		return nil, err
 	}
 
@@ -103,7 +110,7 @@ func checkCloneFits(ctx context.Context, tree treetar.Tree, r ondemand.CloneRequ
 		return fmt.Errorf("%q in it is another mount, which a clone would lack: unmount it", survey.Mounts[0])
 	}
 	if size := dirpool.Fit(r.Record.Bytes, r.Quota, survey.Space, survey.Files); size > r.Record.Bytes {
-		return fmt.Errorf("its data does not fit into this claim: create the claim again with a request of at least %dMi", size>>20)
+		return fmt.Errorf("%w: create the claim again with a request of at least %dMi", errClaimTooSmall, size>>20)
 	}
 
 	need := survey.Space

@@ -103,6 +103,11 @@ func TestCloneWithoutReliableStamps(t *testing.T) {
 	r.IsInUse = func(context.Context) (bool, error) { return true, nil }
 	wantError(t, cloneSettled(t, r), "it is in use")
 
+	t.Log("a claim that is too small is reported first, because stopping the source would not help")
+	small := r
+	small.Record.Bytes = 1
+	wantError(t, cloneSettled(t, small), "does not fit")
+
 	t.Log("a pod comes and goes during the copy")
 	calls := 0
 	r.IsInUse = func(context.Context) (bool, error) {
