@@ -19,6 +19,18 @@ func (id Identity) ReappearsAs(now Identity) bool {
 	return agree(id.PartitionUUID, now.PartitionUUID) || agree(id.Serial, now.Serial) && !conflict(id.Start, now.Start)
 }
 
+// HasSerialOf reports whether now has the recorded volume's own serial number, and its place on that disk.
+func (id Identity) HasSerialOf(now Identity) bool {
+	return id.provesSerial(now) && id.Start == now.Start
+}
+
+// MayBeTwinOf reports whether now is known to share its identifiers with a second device, or the recorded volume was,
+// and no other identifier tells the two apart.
+func (id Identity) MayBeTwinOf(now Identity) bool {
+	hasTwin := func(i Identity) bool { return i.SharedSerial || i.SharedPartitionUUID || i.SharedFilesystemUUID }
+	return (hasTwin(id) || hasTwin(now)) && !id.provesSerial(now) && !id.provesPartition(now) && !id.provesFilesystem(now)
+}
+
 // HasOtherSerial reports whether now is provably on another disk than the recorded volume.
 func (id Identity) HasOtherSerial(now Identity) bool { return conflict(id.Serial, now.Serial) }
 

@@ -7,6 +7,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/brief"
 	"github.com/holdfast-dev/holdfast/internal/lib/shellword"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -42,8 +43,36 @@ func (f Facts) Owner() *Owner {
 	return nil
 }
 
-// Withheld returns the step for a volume that may have the data of o.
-func (o Owner) Withheld(f Facts) Step {
+// candidates returns the owners whose data the volume may have. A serial number outweighs a UUID, which a copy has too.
+func (f Facts) candidates() []Owner {
+	bySerial := slices.DeleteFunc(slices.Clone(f.Owners), func(o Owner) bool { return !o.Identity.HasSerialOf(f.Entry.Identity) })
+	if len(bySerial) > 0 {
+		return bySerial
+	}
+	return f.Owners
+}
+
+// isAmbiguous reports whether the identity of a volume with owners does not show whose data it has. An identifier that
+// several disks share withholds a volume, but selects no claim.
+func (f Facts) isAmbiguous() bool {
+	candidates := f.candidates()
+	return len(candidates) > 1 || candidates[0].Identity.MayBeTwinOf(f.Entry.Identity)
+}
+
+// Withheld returns the step for a volume that has an [Facts.Owner].
+func (f Facts) Withheld() Step {
+	if f.isAmbiguous() {
+		var claims []string
+		for _, o := range f.candidates() {
+			claims = append(claims, localpv.ClaimName(o.PV))
+		}
+		step := rest(StateInUse, ReasonNotOffered, "may be the disk of claim %s from another node, but several disks have this identity", brief.List(claims, " or "))
+		step.Hint = shellword.Remedyf("find out from its content which claim's data it has, and run %q with that claim; if you no longer need the data, delete the claim and then its PersistentVolume",
+			f.Node.VolumeCommand("assign", f.Path, "NAMESPACE/CLAIM"))
+		return step
+	}
+
+	o := f.candidates()[0]
 	claim := localpv.ClaimName(o.PV)
 	step := rest(StateInUse, ReasonNotOffered, "has the identity of the disk of claim %s, whose PersistentVolume %s is on another node", claim, o.PV.Name)
 	switch {
@@ -85,12 +114,13 @@ func (s Survey) Assign(f Facts, claim string) (*Assignment, error) {
 	if pending := f.Record.Replaces; pending != nil && localpv.ClaimName(pending) == claim {
 		return nil, nil
 	}
-	i := slices.IndexFunc(f.Owners, func(o Owner) bool { return localpv.ClaimName(o.PV) == claim && localpv.Bound(o.PV) })
+	candidates := f.candidates()
+	i := slices.IndexFunc(candidates, func(o Owner) bool { return localpv.ClaimName(o.PV) == claim && localpv.Bound(o.PV) })
 	if i < 0 {
 		return nil, errors.New("no bound PersistentVolume of that claim on another node has its identity; link a copy from this node at the path of the original")
 	}
 
-	owner := f.Owners[i]
+	owner := candidates[i]
 	switch class := owner.PV.Spec.StorageClassName; {
 	case owner.InService:
 		return nil, fmt.Errorf("the node of PersistentVolume %s is ready, and does not report its disk as missing; remove the disk there first", owner.PV.Name)
@@ -109,6 +139,7 @@ func (s Survey) Assign(f Facts, claim string) (*Assignment, error) {
 	r := f.record().surrendered(f.Entry.Identity).used().withClaimOf(owner.PV)
 	r.Retain = true // until the new PV says otherwise
 	r.Replaces = owner.PV
+	r.Unproven = f.isAmbiguous() // The operator may have mistaken another claim's disk for this one's.
 	return &Assignment{Record: r}, nil
 }
 

@@ -26,7 +26,7 @@ func byContent(f Facts) Step {
 		// No policy applies to the data even after that PV is gone.
 		return save(r.preserving(f.Entry.Identity, "may have the data of claim "+localpv.ClaimName(owner.PV)+" from another node"))
 	case owner != nil:
-		return owner.Withheld(f)
+		return f.Withheld()
 	case f.Unaccounted != "" && !isKnownBlank:
 		return rest(StateInUse, ReasonNotOffered, "%s", unaccounted(f))
 	case f.isAnonymousRawDevice() && !r.dirty():

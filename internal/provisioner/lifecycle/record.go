@@ -52,8 +52,8 @@ type Record struct {
 	ID       string             `json:"id"`
 	Phase    Phase              `json:"phase"`
 	Identity diskprobe.Identity `json:"identity"`
-	// Unproven is set if the device was recognized only by [Recognize] since a claim could use it. It is then wiped only
-	// on request.
+	// Unproven is set if the device was recognized only by [Recognize] since a claim could use it, or was assigned to a
+	// claim although several disks have its identity. It is then wiped only on request.
 	Unproven bool `json:"unproven,omitempty"`
 	// Path is where the volume was last seen on the host.
 	Path string `json:"path"`

@@ -174,6 +174,46 @@ func TestMovedDisk(t *testing.T) {
 	}
 }
 
+// The disks of two claims have the same filesystem UUID, and both have left their node.
+func TestMovedTwins(t *testing.T) {
+	newTwins := func(t *testing.T) (m move, twin string) {
+		m = move{from: newTestNode(t), to: newTestNode(t)}
+		m.device, m.pv = m.from.useFormatted("a")
+		twin = m.from.addDevice("twin")
+		m.from.edit(m.from.awaitOffer("twin"), bind, func(pv *v1.PersistentVolume) { pv.Spec.ClaimRef.Name = "twin" })
+		disktest.Run(t, "dd", "if="+m.device, "of="+twin, "bs=1M", "conv=fsync", "status=none")
+		m.from.awaitState("twin", lifecycle.StateBound, "")
+		m.from.stop()
+		m.to.api, m.to.object = m.from.api, nodeObject("spare")
+		return m, twin
+	}
+
+	t.Run("serial numbers tell them apart", func(t *testing.T) {
+		m, twin := newTwins(t)
+		n := m.to
+		n.link(m.device, "b")
+		n.link(twin, "c")
+		n.awaitWithheld("b", lifecycle.StateInUse, "disk of claim "+claimName+",")
+		n.awaitWithheld("c", lifecycle.StateInUse, "disk of claim shop/twin,")
+		n.wantAssignRejected("c", claimName, "no bound PersistentVolume")
+		n.assign("b")
+	})
+	t.Run("a copy may be of either", func(t *testing.T) {
+		m, twin := newTwins(t)
+		n := m.to
+		n.link(cloneDevice(t, twin), "b")
+		n.awaitWithheld("b", lifecycle.StateInUse, "several disks have this identity")
+
+		t.Log("the operator chooses the wrong claim, and deletes it")
+		n.assign("b")
+		released := n.edit(m.pv, release)
+		n.awaitIntact("b", lifecycle.StateFailed, "not wiped")
+		n.deletePV(n.edit(m.from.pv("twin"), retain, release))
+		n.awaitIntact("b", lifecycle.StateFailed, "nothing proves")
+		n.wipe("b", released)
+	})
+}
+
 func TestMovedDiskIsGivenUp(t *testing.T) {
 	m := newMove(t)
 	n := m.to

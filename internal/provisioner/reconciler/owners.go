@@ -137,7 +137,7 @@ func (r *Reconciler) checkNotMovedHere(ctx context.Context, f lifecycle.Facts) (
 		return fmt.Errorf("not wiped yet: %w", err)
 	}
 	if owner := f.Owner(); owner != nil && !owner.InService {
-		step := owner.Withheld(f)
+		step := f.Withheld()
 		return fmt.Errorf("not wiped: it %s; %s", step.Message, step.Hint)
 	}
 	return nil
