@@ -98,7 +98,7 @@ func openWatch(t *testing.T, api *controlplane.Test, form, selector string) *rea
 	testkit.Must(t, err)
 	request.Header.Set("Accept", runtime.ContentTypeProtobuf+form)
 	request.Header.Set("Accept-Encoding", "gzip")
-	response, err := client.Do(request) //nolint:bodyclose // closed at the end of the test
+	response, err := client.Do(request)
 	testkit.Must(t, err)
 	t.Cleanup(func() { _ = response.Body.Close() })
 

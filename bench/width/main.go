@@ -164,11 +164,16 @@ func measureIsolated(ctx context.Context, o options, size int, profiles string) 
 // A comparison has the costs of one case on both nodes.
 type comparison struct{ usual, large cost }
 
-func (c comparison) cpu() float64      { return c.large.cpu() / c.usual.cpu() }
-func (c comparison) requests() float64 { return c.large.Requests / max(c.usual.Requests, minRequests) }
+func (c comparison) cpu() float64 { return c.large.cpu() / c.usual.cpu() }
+
+func (c comparison) requests() float64 {
+	return c.large.Requests / max(c.usual.Requests, minRequests)
+}
+
 func (c comparison) written() float64 {
 	return float64(c.large.Written) / float64(max(c.usual.Written, minWritten))
 }
+
 func (c comparison) highest() float64 { return max(c.cpu(), c.requests(), c.written()) }
 
 // format returns a table of the cases with the highest ratios. usual and large have the same cases in the same order.

@@ -67,7 +67,7 @@ func TestDevices(t *testing.T) {
 	n.running("rest")
 	n.eventually("the other pod has the remaining device", func() error { return containsAll(n.kubectl("logs", "rest"), "disk3") })
 
-	endPlugin(n, plugin)
+	endPlugin(plugin)
 	awaitDevices(n, "3", "0")
 	startPlugin(n, program)
 	awaitDevices(n, "3", "3")
@@ -78,12 +78,12 @@ func startPlugin(n *node, program string) *exec.Cmd {
 	n.t.Helper()
 	cmd := exec.Command(program, "-dir", filepath.Join(n.root, "kubelet", "device-plugins"), "-resource", diskResource, "-devices", "disk1,disk2,disk3")
 	testkit.StartChild(n.t, cmd)
-	n.t.Cleanup(func() { endPlugin(n, cmd) })
+	n.t.Cleanup(func() { endPlugin(cmd) })
 	return cmd
 }
 
 // endPlugin kills the device plugin if it is running.
-func endPlugin(n *node, cmd *exec.Cmd) {
+func endPlugin(cmd *exec.Cmd) {
 	if cmd.ProcessState == nil {
 		_ = cmd.Process.Kill() // the process exists until it is waited for
 		_ = cmd.Wait()         // the error only reports the kill

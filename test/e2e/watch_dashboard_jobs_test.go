@@ -236,7 +236,7 @@ func TestDashboardIsCurrent(t *testing.T) {
 		inspectPage(t, owner.tab, "overview")
 	})
 
-	n.subtest("the disk has the size that top shows", func(t *testing.T) {
+	n.subtest("the disk has the size that top shows", func(*testing.T) {
 		size := strings.Fields(strings.Split(n.holdfast("top", "nodes"), "\n")[1])[6]
 		unit := strings.IndexAny(size, "MGT")
 		owner.opens("", "free of "+size[:unit]+" "+size[unit:]+"B")

@@ -80,12 +80,12 @@ func TestArchiveInRandomHistories(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		store, records := withGoodRevisions(t, "ConfigMap", 1)
 		for step := range 40 {
-			switch r := records["app"]; {
+			switch r, choice := records["app"], random.IntN(4); {
 			case r.Phase == RollingBack:
 				r.Finish(time.Time{})
-			case r.Phase == OnTrial && random.IntN(2) == 0:
+			case r.Phase == OnTrial && choice < 2:
 				r.Accept()
-			case r.Phase == OnTrial && random.IntN(2) == 0:
+			case r.Phase == OnTrial && choice == 2:
 				r.RollBack(new(*r.Fallback), time.Time{})
 			default:
 				r.Forget()

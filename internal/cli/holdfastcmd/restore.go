@@ -102,7 +102,7 @@ in the trash.`,
   ssh far cat node.tar.zst | holdfast restore -
   holdfast restore --root-dir /srv/trial --new-identity node.tar.zst
   holdfast restore --empty`,
-		Args: func(cmd *cobra.Command, args []string) error {
+		Args: func(_ *cobra.Command, args []string) error {
 			if (f.format == cli.JSON || f.format == cli.YAML) && !f.repository.list {
 				return fmt.Errorf("--output %s needs --list", f.format)
 			}
