@@ -48,6 +48,10 @@ func (w *watchWriter) Write(p []byte) (int, error) {
 // Flush sends what has been written.
 func (w *watchWriter) Flush() error {
 	if w.inMember {
+		// Without the flush, Go's reader would withhold the end of this member until the next one begins.
+		if err := w.gzip.Flush(); err != nil {
+			return err
+		}
 		if err := w.gzip.Close(); err != nil {
 			return err
 		}
